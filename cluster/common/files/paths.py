@@ -367,10 +367,10 @@ def how_to_end(holder: Holder | None) -> str:
 
 _OURS: Final = (
     r"(n[0-9]{1,10}\.(control|data|snapshot|client|admin|grpc|json)|supervisor\.(control|frames|guests))(\.shut)?"
-    r"|supervisor\.lock|(rules|etcd|kafka|metrics|registry|flight|addresses|hardware)\.json(\.new)?|fault-[0-9]+\.(tally|skipped)"
+    r"|supervisor\.lock|(rules|etcd|kafka|metrics|registry|flight|addresses|hardware)\.json(\.new)?|fault-[0-9]+\.(tally|skipped|others|held)"
     r"|n[0-9]+\.(acks|learner|host(\.new)?|listens|ready|done|starting|sent|received)|accounts\.marks|arrivals|observed|trap-[0-9]+|paused|awaits-client|refusals|slow|clock|down"
     r"|client-rules\.json(\.new)?|link-[0-9]+-[0-9]+\.busy|requests(\.limit)?|n[0-9]+\.[0-9a-f]{4}"
-    r"|loopback\.(user|net)|switch(\.counts|\.hosts)?|n[0-9]+\.(re)?start|step-\w{8}\.code"
+    r"|loopback\.(user|net)|switch(\.counts|\.hosts)?|n[0-9]+\.(re)?start|step-\w{8}\.code|service\.(json(\.new)?|seen)"
 )
 
 

@@ -8,12 +8,14 @@ costs only the look at that number.
 import contextlib
 import mmap
 import os
+import re
 from collections.abc import Iterable
 from pathlib import Path
 from typing import Final, Literal, NamedTuple
 
 import msgspec
 
+from cluster.common.files.copies import Incarnation
 from cluster.common.text.plain import printable
 from wal.common.system.clock import monotonic_ns
 
@@ -30,6 +32,10 @@ HELD: Final = "held, then no reply"
 RESET: Final = "connection reset"
 APPLIED_LATE: Final = "applied late"
 """It is added to the outcome that the client has got."""
+ABANDONED: Final = "abandoned"
+"""The client has stopped waiting for a lost reply. That sets `Request.abandoned_s`, and the outcome stays."""
+KILLED_BEFORE: Final = "not applied, and its copy was killed"
+KILLED_AFTER: Final = "applied, and its copy was killed"
 WITH_RECORDS: Final = f"{OK}, with records"
 WATCH_EVENT: Final = "WatchEvent"
 """Stands for a method: a message with events that a watch gets."""
@@ -43,6 +49,11 @@ Trait = Literal[
 """What a request has or asks for, as far as that decides which faults it can get."""
 KeyRange = tuple[bytes, bytes]
 """The first key and the bound. A topic is a range with one key."""
+
+
+def stem(key: bytes) -> bytes:
+    """Return a key without its numbers and ids."""
+    return re.sub(rb"[0-9a-f-]{8,}|[0-9]+", b"", key)
 
 
 class Request(msgspec.Struct, omit_defaults=True):
@@ -65,6 +76,10 @@ class Request(msgspec.Struct, omit_defaults=True):
     version: int = 0
     """Of a request of Kafka."""
     traits: tuple[Trait, ...] = ()
+    copy: int = 0
+    """The number of the service's copy that has sent it; 0 for any other client."""
+    abandoned_s: float | None = None
+    """When the client stopped waiting for its lost reply."""
 
     @property
     def is_ok(self) -> bool:
@@ -118,6 +133,7 @@ class RequestWriter:
         *,
         version: int = 0,
         traits: tuple[Trait, ...] = (),
+        incarnation: Incarnation | None = None,
     ) -> float:
         """Record a request, and return its time for `end`."""
         kept = [*dict.fromkeys(ranges)][:RANGES_MAX]
@@ -125,6 +141,7 @@ class RequestWriter:
         now_s = monotonic_ns() / 1e9
         request = Request(self._node, connection, method, now_s, short, access, deadline_s)
         request.version, request.traits = version, traits
+        request.copy = incarnation.copy if incarnation else 0
         self._add(request)
         return now_s
 
@@ -185,6 +202,8 @@ class RequestRecord:
     def _complete(self, request: Request, end: _End) -> None:
         if end.outcome == APPLIED_LATE:
             request.outcome += f"; {APPLIED_LATE}, at {self._at(end.ended_s):.3f} s"
+        elif end.outcome == ABANDONED:
+            request.abandoned_s = self._at(end.ended_s)
         else:
             request.ended_s = self._at(end.ended_s)
             request.outcome, request.fault = end.outcome, end.fault

@@ -45,7 +45,7 @@ KIND: Final = NodeKind(
         file="wipe rollback swap truncate hole misdirect flip snapshot",
         client="cut reset hang delay bandwidth fail fail-after fail-part apply-late lose-reply before pause"
         " stale-read end-watch compact expire-lease expire-token rebalance evict move-coordinator move-leader"
-        " expire-transaction",
+        " expire-transaction crash stop race",
     ),
     knobs=OF_HARDWARE
     | frozenset(

@@ -63,6 +63,10 @@ KAFKA_WRITES: Final = (
     "DeleteRecords", "DeleteGroups", "OffsetDelete", "AlterConfigs", "IncrementalAlterConfigs",
 )  # fmt: skip
 """The requests that change what a program has stored."""
+POLLS: Final = "LeaseKeepAlive", "Heartbeat", "Fetch"
+"""A library repeats them while its program waits. A Fetch that gets records is no poll."""
+HOUSEKEEPING: Final = "ApiVersions", "Metadata", "LeaveGroup"
+"""A library sends them on its own, and its program never learns their outcome."""
 LATE_ERRORS: Final = {"Produce": "REQUEST_TIMED_OUT", "OffsetCommit": "COORDINATOR_NOT_AVAILABLE"}
 """How Kafka answers a write that still waits for a replica, and that readers cannot see yet."""
 BY_PARTITION: Final = "Produce", "Fetch", "ListOffsets", "OffsetCommit"
@@ -70,10 +74,11 @@ BY_PARTITION: Final = "Produce", "Fetch", "ListOffsets", "OffsetCommit"
 _REQUESTS_OF_VERB: Final[Mapping[str, tuple[str, ...]]] = {
     "apply-late": (*PROPOSALS, *LATE_ERRORS),
     "fail-part": BY_PARTITION,
-    "pause": REQUESTS["etcd"],
     "stale-read": ("Range",),
 }
 """The verbs that work only with some kinds of requests, and those kinds."""
+OF_SERVICES: Final = "crash", "stop", "race"
+"""The verbs that hit only the copies of a user's service. With Kafka, so does `pause`."""
 _OF_EVENTS: Final = {
     "lease": ("--lease", ("expire-lease",)),
     "quiet_ms": ("--quiet", ("expire-lease",)),

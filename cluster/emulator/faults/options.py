@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from typing import Final, Literal
 
 from cluster.common.exits import CommandError, Exit
+from cluster.common.files.copies import COPIES_MAX
 from cluster.common.text.suggestions import as_choice, did_you_mean
 from cluster.emulator.faults.apis import ERRORS, REQUESTS
 from node.faults.fields import NUMBERS, WORDS
@@ -23,6 +24,7 @@ EVENTS: Final = (
     "kill",
     "isolate",
     "reset",
+    "cut",
     "expire-lease",
     "expire-token",
     "compact",
@@ -152,7 +154,9 @@ OPTIONS: Final[Mapping[str, Option]] = {
     "nth": Option("--nth", "N", "Begin with this request among those that fit, and wait up to an hour for it. [1]", (1, 1_000_000)),
     "reset_ms": Option("--reset", "TIME", "Reset the connection so long after the reply was lost. [never]", (0, NUMBERS["for_ms"][1])),
     "lease": Option("--lease", "N", "Let only one lease expire: 1 is the one with the oldest key. [all]", (1, 1_000_000)),
-    "quiet_ms": Option("--quiet", "TIME", "After leases have expired, go on when the other clients have been idle for this time. [1s]", (1, 60_000)),
+    "quiet_ms": Option("--quiet", "TIME", "Go on when the other clients have been idle for this time. [1s]", (1, 60_000)),
+    "copy": Option("--copy", "N", "Only this copy of the service. [any]", (1, COPIES_MAX)),
+    "applied": Option("--applied", "FLAG", "Send the signal after the request is applied, and before its reply."),
     "brief": Option("--brief", "FLAG", "Skip the wait for a new leader after kill or isolate."),
     "error": Option("--error", "WORD", f"The error that the client gets. [{ERRORS['etcd'][0]}; Kafka: one that fits the request]", words=sum(ERRORS.values(), ())),
     "api": Option("--api", "WORD", "Only the endpoints of this API. [all]", words=tuple(REQUESTS)),

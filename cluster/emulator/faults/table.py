@@ -22,7 +22,7 @@ from cluster.emulator.faults.apis import (
     check_subjects,
     check_verb,
 )
-from cluster.emulator.faults.options import OPTIONS, Options
+from cluster.emulator.faults.options import EVENTS, OPTIONS, Options
 from cluster.emulator.status.states import ProcessState
 from node.faults.fields import DELAY_MS, FIELDS, FOR_MS, FOR_MS_MAX
 
@@ -662,15 +662,19 @@ _CLIENTS: Final = (
     _client("apply-late all Put --for 3s", "Answer one write with a timeout. Apply it when the fault ends, or just before the next write at that node.", "writes delayed", requests=None, for_ms=FOR_MS, key=None, topic=None, nth=None),
     _client("stale-read all Range", "Answer one serializable read as a member that lags. It has only the state that it has already shown to a client.", "stale reads", "etcd", requests=None, for_ms=FOR_MS, key=None, nth=None),
     _client("lose-reply all Put,Txn --times 2", "Apply requests, and never answer them.", "replies lost", requests=None, times=None, odds=None, for_ms=FOR_MS, key=None, topic=None, nth=None, reset_ms=None),
-    _client("before all Txn expire-lease --nth 2", "Hold one request while another fault begins. The events kill, isolate and move hit the node that has the request; with etcd, it first becomes the leader.", "requests held", requests=None, event=None, for_ms=FOR_MS, key=None, topic=None, nth=None, lease=None, quiet_ms=None, brief=None),
-    _client("pause all Range --key locks/", "Hold the reply to one request, as if the program had paused. Meanwhile leases expire, and other clients act.", "replies held", "etcd", requests=None, for_ms=FOR_MS, key=None, nth=None, lease=None, quiet_ms=QUIET_MS),
+    _client("before all Txn expire-lease --nth 2", "Hold one request while another fault begins. The events kill, isolate and move hit the node that has the request; with etcd, it first becomes the leader. The event cut keeps clients from all nodes for as long as a failover takes.", "requests held", requests=None, event=None, for_ms=FOR_MS, key=None, topic=None, nth=None, lease=None, quiet_ms=None, brief=None),
+    _client("pause all Range --key locks/", "Pause a program at the reply to one request. Meanwhile its leases or sessions expire, and other clients act. A copy of a service gets SIGSTOP; another client of etcd only waits for the reply.", "replies held", requests=None, for_ms=FOR_MS, key=None, topic=None, nth=None, copy=None, lease=None, quiet_ms=QUIET_MS),
+    # The copies of a user's service.
+    _client("crash all OffsetCommit --applied", "Kill a copy of the test's service with SIGKILL at one request, which is then not applied. The copy starts again.", "copies killed", requests=None, applied=None, for_ms=FOR_MS, key=None, topic=None, nth=None, copy=None),
+    _client("stop all Txn --nth 2", "Send SIGTERM to a copy of the test's service while one request is in flight. The copy starts again.", "copies stopped", requests=None, applied=None, for_ms=FOR_MS, key=None, topic=None, nth=None, copy=None),
+    _client("race all Put --key jobs/", "Hold one request of the test's service until its other copies have started, and have acted.", "requests held", requests=None, for_ms=FOR_MS, key=None, topic=None, nth=None, copy=None, quiet_ms=QUIET_MS),
     # Faults of one API. The supervisor applies them, or a gateway finds the verb in `PortFaults.verbs`.
     _client("end-watch all --key jobs/", "Cancel the open watches of etcd's clients.", "watches ended", "etcd", key=None),
     replace(_client("compact all", "Compact the revisions that etcd's watches need next. With --for, they first get no events for that time.", "watches compacted", "etcd", for_ms=None), duration="delay"),
-    _client("expire-lease all --key locks/", "Let etcd's leases expire now, in the whole cluster. Their keys are deleted.", "leases expired", "etcd", key=None, lease=None),
+    _client("expire-lease all --key locks/", "Let etcd's leases expire now, in the whole cluster. Their keys are deleted.", "leases expired", "etcd", key=None, lease=None, copy=None),
     _client("expire-token all", "Let the tokens of etcd's users expire now, at these nodes. Open watches continue.", "tokens expired", "etcd"),
     _client("rebalance all --group billing", "Make the members of Kafka's consumer groups join again, in the whole cluster.", "rebalances begun", "kafka", group=None),
-    _client("evict all --group billing", "Let the sessions of the members of Kafka's consumer groups expire now. It affects the groups that these nodes coordinate.", "members evicted", "kafka", group=None),
+    _client("evict all --group billing", "Let the sessions of the members of Kafka's consumer groups expire now. It affects the groups that these nodes coordinate.", "members evicted", "kafka", group=None, copy=None),
     _client("move-coordinator coordinator:billing", "Move Kafka's groups and transactional ids away from these nodes. They return when the fault ends.", "coordinators moved", "kafka", for_ms=FOR_MS),
     _client("move-leader all --topic orders", "Move the leaders of Kafka's partitions away from these nodes. They return when the fault ends.", "leaders moved", "kafka", for_ms=FOR_MS, topic=None, partition=None),
     _client("expire-transaction all --id copier", "Let Kafka's open transactions time out now, in the whole cluster. They are aborted.", "transactions expired", "kafka", id=None),
@@ -680,6 +684,16 @@ _CLIENTS: Final = (
 ACTIONS: Final[tuple[Action, ...]] = (*_NODES_AND_DISKS, *_FURTHER_FAULTS, *_BY_HAND, *_CLIENTS)
 ACTIONS_BY_COMMAND: Final[Mapping[str, Action]] = {action.command: action for action in ACTIONS}
 ACTIONS_BY_NAME: Final[Mapping[str, Action]] = {action.name: action for action in ACTIONS}
+EVENT_ACTIONS: Final[Mapping[str, Action]] = {
+    word: ACTIONS_BY_NAME.get(f"client-{word}") or next(x for x in ACTIONS if x.word == word)
+    for word in EVENTS
+}
+"""The verb that each event of `client before` runs."""
 ENDING_NODES: Final = frozenset(action.name for action in ACTIONS if action.ends_node)
 POWER_CUTS: Final = frozenset(action.name for action in ACTIONS if action.cuts_power)
 OUTAGES: Final = frozenset(action.name for action in ACTIONS if action.is_outage)
+HOLDING_CLIENTS: Final = frozenset(
+    ACTIONS_BY_COMMAND[f"client {word}"].name
+    for word in ("cut", "hang", "before", "pause", "crash", "stop", "race")
+)
+"""The faults that keep a client from its work, from their first strike to their end."""

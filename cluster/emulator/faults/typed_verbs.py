@@ -916,6 +916,7 @@ class ClientVerbs(ConnectingVerbs["Client"]):
                 "kill",
                 "isolate",
                 "reset",
+                "cut",
                 "expire-lease",
                 "expire-token",
                 "compact",
@@ -935,7 +936,7 @@ class ClientVerbs(ConnectingVerbs["Client"]):
             brief: bool = ...,
             seed: int | None = None,
         ) -> ActionResult:
-            """Hold one request while another fault begins. The events kill, isolate and move hit the node that has the request; with etcd, it first becomes the leader."""
+            """Hold one request while another fault begins. The events kill, isolate and move hit the node that has the request; with etcd, it first becomes the leader. The event cut keeps clients from all nodes for as long as a failover takes."""
 
         def pause(
             self,
@@ -944,12 +945,59 @@ class ClientVerbs(ConnectingVerbs["Client"]):
             *,
             seconds: Time = ...,
             key: str | bytes = ...,
+            topic: str | bytes = ...,
             nth: int | str = ...,
+            copy: int | str = ...,
             lease: int | str = ...,
             quiet: Time = ...,
             seed: int | None = None,
         ) -> ActionResult:
-            """Hold the reply to one request, as if the program had paused. Meanwhile leases expire, and other clients act."""
+            """Pause a program at the reply to one request. Meanwhile its leases or sessions expire, and other clients act. A copy of a service gets SIGSTOP; another client of etcd only waits for the reply."""
+
+        def crash(
+            self,
+            selector: Selector,
+            kind: Collection[str],
+            *,
+            applied: bool = ...,
+            seconds: Time = ...,
+            key: str | bytes = ...,
+            topic: str | bytes = ...,
+            nth: int | str = ...,
+            copy: int | str = ...,
+            seed: int | None = None,
+        ) -> ActionResult:
+            """Kill a copy of the test's service with SIGKILL at one request, which is then not applied. The copy starts again."""
+
+        def stop(
+            self,
+            selector: Selector,
+            kind: Collection[str],
+            *,
+            applied: bool = ...,
+            seconds: Time = ...,
+            key: str | bytes = ...,
+            topic: str | bytes = ...,
+            nth: int | str = ...,
+            copy: int | str = ...,
+            seed: int | None = None,
+        ) -> ActionResult:
+            """Send SIGTERM to a copy of the test's service while one request is in flight. The copy starts again."""
+
+        def race(
+            self,
+            selector: Selector,
+            kind: Collection[str],
+            *,
+            seconds: Time = ...,
+            key: str | bytes = ...,
+            topic: str | bytes = ...,
+            nth: int | str = ...,
+            copy: int | str = ...,
+            quiet: Time = ...,
+            seed: int | None = None,
+        ) -> ActionResult:
+            """Hold one request of the test's service until its other copies have started, and have acted."""
 
         def end_watch(
             self, selector: Selector, *, key: str | bytes = ..., seed: int | None = None
@@ -967,6 +1015,7 @@ class ClientVerbs(ConnectingVerbs["Client"]):
             *,
             key: str | bytes = ...,
             lease: int | str = ...,
+            copy: int | str = ...,
             seed: int | None = None,
         ) -> ActionResult:
             """Let etcd's leases expire now, in the whole cluster. Their keys are deleted."""
@@ -980,7 +1029,12 @@ class ClientVerbs(ConnectingVerbs["Client"]):
             """Make the members of Kafka's consumer groups join again, in the whole cluster."""
 
         def evict(
-            self, selector: Selector, *, group: str | bytes = ..., seed: int | None = None
+            self,
+            selector: Selector,
+            *,
+            group: str | bytes = ...,
+            copy: int | str = ...,
+            seed: int | None = None,
         ) -> ActionResult:
             """Let the sessions of the members of Kafka's consumer groups expire now. It affects the groups that these nodes coordinate."""
 

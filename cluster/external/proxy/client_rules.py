@@ -13,12 +13,17 @@ from typing import Final
 
 import msgspec
 
+from cluster.common.files.copies import Incarnation
+
 _RULES_FILE: Final = "client-rules.json"
 MARKER_KEY: Final = b"\0raftdeck/compact"
 """Written and deleted before a compaction, because a watch must miss a revision to be compacted."""
 OVERTAKEN: Final = 1
 HELD_ONE_ENDED: Final = 2
 """Marks of `Tally.of_others`: a write like the held one has succeeded, and the held request itself has ended."""
+REBALANCING: Final = 3
+REBALANCED: Final = 4
+"""Marks of `Tally.of_others`: an eviction has begun a rebalance, and a member has got its assignment."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -27,7 +32,7 @@ class ClientRule:
 
     fault: int
     effect: str
-    """The verb, as on the command line: "hang", "lose-reply"."""
+    """The verb, such as "hang" or "lose-reply". A fault of a service holds a request as "before" or "pause" does."""
     nodes: tuple[int, ...]
     api: str = ""
     """Empty: the gateways of all APIs."""
@@ -56,6 +61,20 @@ class ClientRule:
     seed: int = 0
     only: str = ""
     """The direction that it affects, "requests" or "replies"; empty: both."""
+    needs_service: bool = False
+    """It affects only the copies of a service, even before that has started."""
+    copy: int = 0
+    """It affects only this copy of a service."""
+    is_fatal: bool = False
+    """The sender of the held request is killed, so a request that is not applied yet never is."""
+    is_released: bool = False
+    """The request that it has held goes on."""
+
+    def selects(self, incarnation: Incarnation | None) -> bool:
+        """Tell whether it can affect a client. None stands for one that is no copy of a service."""
+        if incarnation is None:
+            return not (self.needs_service or self.copy)
+        return self.copy in (0, incarnation.copy)
 
 
 def write_client_rules(run_dir: Path, rules: list[ClientRule]) -> None:
@@ -90,6 +109,11 @@ class Tally:
     def of_others(cls, run_dir: Path, fault: int) -> Tally:
         """Return the activity beside a held request: a mark for the beginning and the end of each other one."""
         return cls(run_dir, fault, suffix="others")
+
+    @classmethod
+    def of_held(cls, run_dir: Path, fault: int) -> Tally:
+        """Return the sender of a held request: one mark with the number of its copy, or 0 if it is none."""
+        return cls(run_dir, fault, suffix="held")
 
     def create(self) -> None:
         """Begin at 0. Raises OSError."""

@@ -11,8 +11,10 @@ from pathlib import Path
 from typing import Final
 
 from cluster.common.files.arrivals import open_arrivals
+from cluster.common.files.copies import Incarnation
 from cluster.common.files.endpoints import FirstClient
 from cluster.common.files.nics import Way
+from cluster.external.proxy.callers import Callers
 from cluster.external.proxy.client_rules import HELD_ONE_ENDED, OVERTAKEN, ClientRule, Tally
 from wal.faults.draws import Stream
 
@@ -33,6 +35,7 @@ class PortFaults:
         """Called when the rules have changed."""
         self.verbs: dict[str, Callable[[ClientRule], None]] = {}
         """By effect: called once for a new or changed rule. Each calls `strike` for whatever it hits."""
+        self.callers = Callers(run_dir)
         self.first_client = FirstClient(run_dir)
         self._arrivals = open_arrivals(run_dir)
         self._run_dir, self._node, self._api = run_dir, node, api
@@ -61,9 +64,13 @@ class PortFaults:
         """Tell a test that a fault has stopped a client's connection or bytes, which the server will not see now."""
         self._arrivals[self._node] = max(self._arrivals[self._node], time.monotonic_ns())
 
-    def standing(self, effect: str) -> list[ClientRule]:
-        """Return the rules with this effect."""
-        return [rule for rule in self.rules if rule.effect == effect]
+    def rules_for(self, port: int) -> tuple[ClientRule, ...]:
+        """Return the rules that apply to the connection from a port."""
+        return (
+            ()
+            if self.rules and self.callers.spares(self.callers.incarnation_at(port))
+            else self.rules
+        )
 
     def strike(self, rule: ClientRule) -> bool:
         """Count a strike. Return False if it must not happen, because the fault is used up or over."""
@@ -73,16 +80,18 @@ class PortFaults:
         self,
         kind: str,
         *,
+        incarnation: Incarnation | None = None,
         has_reply: bool = True,
         concerns: Callable[[ClientRule], bool] = lambda _: True,
     ) -> ClientRule | None:
         """Return the fault that hits this request. The oldest wins. `concerns` compares its key or topic.
 
-        An `_EARLY` one is counted. For the others, the caller calls `strike` when it has a successful reply.
+        `incarnation` is its sender, if that is a copy of a service. An `_EARLY` one is counted.
+        For the others, the caller calls `strike` when it has a successful reply.
         """
         for rule in self.rules:
             is_early = rule.effect in _EARLY
-            if kind not in rule.requests or not concerns(rule):
+            if kind not in rule.requests or not rule.selects(incarnation) or not concerns(rule):
                 continue
             if rule.nth > 1 and Tally.of_skipped(self._run_dir, rule).add():
                 continue
@@ -91,8 +100,9 @@ class PortFaults:
                 return rule
         return None
 
-    async def hold(self, rule: ClientRule) -> None:
-        """Wait until a fault is over."""
+    async def hold(self, rule: ClientRule, incarnation: Incarnation | None) -> None:
+        """Tell the supervisor whose request a fault holds, and wait until the fault releases it."""
+        Tally.of_held(self._run_dir, rule.fault).add(incarnation.copy if incarnation else 0)
         while rule in self.rules:
             await self._changed.wait()
 
@@ -101,6 +111,12 @@ class PortFaults:
         for rule in self.rules:
             if rule.effect in _HOLDING:
                 mark = OVERTAKEN if overtakes(rule) else 0
+                Tally.of_others(self._run_dir, rule.fault).add(mark)
+
+    def note_mark(self, mark: int) -> None:
+        """Give the faults that hold a request a mark of `Tally.of_others`."""
+        for rule in self.rules:
+            if rule.effect in _HOLDING:
                 Tally.of_others(self._run_dir, rule.fault).add(mark)
 
     def note_end_of_held(self, fault: int) -> None:

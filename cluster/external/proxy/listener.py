@@ -149,12 +149,13 @@ class Listener:
 
     def reset_caller(self, port: int) -> None:
         """Break the connection that comes from this port."""
-        for connection in [x for x in self.connections if caller_of(x) == port]:
+        for connection in [x for x in self.connections if x.port == port]:
             reset(connection)
 
     def _reset(self, rule: ClientRule) -> None:
         for connection in list(self.connections):
-            connection.interrupt([rule])
+            if rule in self.faults.rules_for(connection.port):
+                connection.interrupt([rule])
 
 
 def caller_of(connection: asyncio.BaseTransport | asyncio.StreamWriter | None) -> int:
@@ -292,6 +293,8 @@ class Connection(Receiver, asyncio.Transport):
     def __init__(self, listener: Listener) -> None:
         super().__init__()
         self.is_admitted = False
+        self.port = 0
+        """The client's."""
         self._listener = listener
         self._socket: Any = None
         self._protocol: Any = asyncio.Protocol()
@@ -306,7 +309,9 @@ class Connection(Receiver, asyncio.Transport):
         faults = self._listener.faults
         if is_proof and not self.is_admitted:
             faults.first_client.announce()
-        if (cuts := [rule for rule in faults.standing("cut") if not rule.only]) and not is_proof:
+        rules = faults.rules_for(self.port)
+        cuts = [rule for rule in rules if rule.effect == "cut" and not rule.only]
+        if cuts and not is_proof:
             reset(self)
         elif cuts and self.is_admitted:
             self.interrupt(cuts)
@@ -314,12 +319,17 @@ class Connection(Receiver, asyncio.Transport):
             faults.note_stopped()
         self.inbound.way, self.outbound.way = faults.ways
         self.admit()
-        self.set_shapers(*(self._shaper(way, is_proof=is_proof) for way in ("requests", "replies")))
+        self.set_shapers(
+            self._shaper(rules, "requests", is_proof=is_proof),
+            self._shaper(rules, "replies", is_proof=is_proof),
+        )
 
-    def _shaper(self, direction: str, *, is_proof: bool) -> Shaper | None:
+    def _shaper(
+        self, standing: tuple[ClientRule, ...], direction: str, *, is_proof: bool
+    ) -> Shaper | None:
         faults = self._listener.faults
-        rules = [x for x in faults.rules if x.effect in _SLOWING and x.only in ("", direction)]
-        cuts = [rule for rule in faults.standing("cut") if rule.only == direction]
+        rules = [x for x in standing if x.effect in _SLOWING and x.only in ("", direction)]
+        cuts = [x for x in standing if x.effect == "cut" and x.only == direction]
         is_closed = any(rule.effect == "hang" for rule in rules)
 
         def on_bytes() -> None:
@@ -415,7 +425,9 @@ class Connection(Receiver, asyncio.Transport):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """See `asyncio.BufferedProtocol`."""
         self._socket = transport
-        if self._listener.guard.admits(transport.get_extra_info("socket")):
+        self.port = caller_of(transport)
+        if self._listener.guard.admits(connection := transport.get_extra_info("socket")):
+            self._listener.faults.callers.admit(connection, self.port)
             self._listener.connections.add(self)
             self._listener.steer(self)
         else:
@@ -441,6 +453,7 @@ class Connection(Receiver, asyncio.Transport):
     def connection_lost(self, exc: Exception | None) -> None:
         """See `asyncio.BufferedProtocol`."""
         self._listener.connections.discard(self)
+        self._listener.faults.callers.forget(self.port)
         self.inbound.clear()
         self.outbound.clear()
         self._protocol.connection_lost(exc)

@@ -127,7 +127,7 @@ _ALONE: Final = NodeKind(
         **dict.fromkeys(OF_PACKETS, f"{_ONLY_STREAMS}; use --network packets"),
         **dict.fromkeys(
             verbs_of(
-                client="fail fail-after fail-part apply-late lose-reply before pause stale-read end-watch compact expire-lease expire-token rebalance evict move-coordinator move-leader expire-transaction"
+                client="fail fail-after fail-part apply-late lose-reply before pause crash stop race stale-read end-watch compact expire-lease expire-token rebalance evict move-coordinator move-leader expire-transaction"
             ),
             "raftdeck sees connections, not single requests",
         ),

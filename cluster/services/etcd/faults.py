@@ -2,7 +2,8 @@
 
 On a stream, each renewal, each new watch and each message with events is a request. TCP loses no single message, so a stream that has
 lost a reply stays silent. `lose-reply` and `fail-after` strike only when the reply exists, so their proof counts no
-request that failed or was never applied.
+request that failed or was never applied. While a test runs a service, the requests of all other clients are *spared*:
+they get no fault, and are not recorded.
 """
 
 import asyncio
@@ -21,9 +22,12 @@ from grpc import StatusCode
 from cluster.client.store import with_prefix
 from cluster.client.types import LOCAL
 from cluster.common.files.requests import (
+    ABANDONED,
     APPLIED_LATE,
     CANCELLED,
     HELD,
+    KILLED_AFTER,
+    KILLED_BEFORE,
     LOST,
     OK,
     RESET,
@@ -42,7 +46,7 @@ from cluster.services.etcd.loopback import OWN_WATCH_ID
 from cluster.services.etcd.member import Member
 from cluster.services.etcd.messages import CallError, is_read_only, is_serializable
 from cluster.services.etcd.protos import ELECTION, HEALTH, LOCK
-from cluster.services.etcd.watches import EMPTY_WATCH, Watches
+from cluster.services.etcd.watches import CALLER, EMPTY_WATCH, Watches
 from node.kv.model import ReadSummary, upper_bound
 
 CANCEL_REASON: Final = "raftdeck: ended by client end-watch"
@@ -90,11 +94,14 @@ class _Owed:
     request: Any
     began_s: float
     """For `RequestWriter.end`."""
+    is_spared: bool
     rule: ClientRule | None = None
     """The fault that has chosen it."""
     fault: int = 0
     """The number of that fault, once it has struck."""
     was_held: bool = False
+    fate: str = ""
+    """Its outcome in the record, however its call ends."""
 
 
 class _Gateway(NamedTuple):
@@ -117,12 +124,17 @@ class _FaultyCall:
         self._faults = gateway.listener.faults
         self._call = call
         self._kind = call.method.name
+        self._port, _ = call.origin()
+        self._incarnation = self._faults.callers.incarnation_at(self._port)
         self._is_silent = False
+        self._lost_s = 0.0
+        """The time in the record of the request whose reply was lost."""
         self._owed: deque[_Owed] = deque()
         self._reset: asyncio.TimerHandle | None = None
 
     async def run(self, answer: Answer) -> Any:
         call, outcome = replace(self._call, send=self._send), CANCELLED
+        CALLER.set(self._incarnation)
         try:
             try:
                 is_stream = call.method.takes_stream
@@ -142,11 +154,18 @@ class _FaultyCall:
         finally:
             if self._reset is not None:
                 self._reset.cancel()
+            self._record.end(self._lost_s, ABANDONED)
             for owed in self._owed:
                 self._end(owed, outcome)
 
+    def _is_spared(self) -> bool:
+        """Without a fault or a record it makes no difference, so a busy stream does not ask."""
+        return bool(self._faults.rules or self._record.is_on) and self._faults.callers.spares(
+            self._incarnation
+        )
+
     def _end(self, owed: _Owed, outcome: str) -> None:
-        self._record.end(owed.began_s, outcome, owed.fault)
+        self._record.end(owed.began_s, owed.fate or outcome, owed.fault)
         if owed.was_held:
             self._faults.note_end_of_held(owed.fault)
 
@@ -174,13 +193,19 @@ class _FaultyCall:
 
     async def _ask(self, request: Any) -> Any:
         """Return the request that the service shall get. Raises `CallError`."""
-        began_s = self._begin(request) if self._record.is_on else 0
+        is_spared = self._is_spared()
+        began_s = self._begin(request) if self._record.is_on and not is_spared else 0
         if self._is_silent:
             return request
-        self._owed.append(owed := _Owed(request, began_s))
+        self._owed.append(owed := _Owed(request, began_s, is_spared))
+        if is_spared:
+            return request
+        self._faults.callers.note_sighting(self._port)
         if self._kind != _RENEWAL:
             self._faults.note_activity()
-        rule = self._faults.request(self._kind, concerns=partial(_concerns, request))
+        rule = self._faults.request(
+            self._kind, incarnation=self._incarnation, concerns=partial(_concerns, request)
+        )
         if rule is not None and rule.effect == "stale-read":
             return await self._made_stale(owed, rule)
         if rule is None or rule.effect not in ("fail", "before"):
@@ -189,8 +214,7 @@ class _FaultyCall:
         owed.fault = rule.fault
         if rule.effect == "before":
             owed.was_held = True
-            self._record.end(began_s, HELD, rule.fault)
-            await self._faults.hold(rule)
+            await self._hold(owed, rule, KILLED_BEFORE)
             return request
         owed.rule = rule
         if rule.error not in IN_THE_REPLY.get(self._kind, ()):
@@ -202,6 +226,15 @@ class _FaultyCall:
         quiet.create_request.start_revision = 1 << 62
         owed.request = quiet.create_request
         return quiet
+
+    async def _hold(self, owed: _Owed, rule: ClientRule, fate_if_killed: str) -> None:
+        """Hold a request or its reply. Raises `CallError` if the fault has killed its sender."""
+        self._record.end(owed.began_s, HELD, rule.fault)
+        if rule.is_fatal:
+            owed.fate = fate_if_killed
+        await self._faults.hold(rule, self._incarnation)
+        if rule.is_fatal:
+            raise CallError(StatusCode.CANCELLED, fate_if_killed, prefix="")
 
     async def _made_stale(self, owed: _Owed, rule: ClientRule) -> Any:
         """Return a serializable Range as a member would see it that has applied only what it has told its clients."""
@@ -221,7 +254,13 @@ class _FaultyCall:
             ("revision",) if self._kind == "Range" and request.revision else ()
         )
         return self._record.begin(
-            caller, self._kind, ranges, access, round(deadline_s, 1), traits=traits
+            caller,
+            self._kind,
+            ranges,
+            access,
+            round(deadline_s, 1),
+            traits=traits,
+            incarnation=self._incarnation,
         )
 
     async def _send(self, response: Any) -> None:
@@ -238,21 +277,22 @@ class _FaultyCall:
             return
         owed, rule = self._owed[0], self._owed[0].rule
         outcome = OK if getattr(reply, "succeeded", True) else f"{OK}, its comparison is false"
+        if self._kind in ("LeaseGrant", _RENEWAL) and reply.TTL > 0:
+            self._faults.callers.note_sighting(self._port, reply.ID, reply.TTL)
         if rule is not None and rule.effect == "fail":
             self._put_error(rule, owed.request, reply)
             outcome = ETCD_ERRORS[rule.error][1]
         elif rule is not None and rule.effect == "stale-read":
             reply.header.revision, outcome = owed.request.revision, f"{OK}, stale"
-        elif rule is not None and self._faults.strike(rule):
+        elif rule is not None and not self._is_spared() and self._faults.strike(rule):
             owed.fault = rule.fault
             if rule.effect == "fail-after":
                 raise self._error(rule.error)
             if rule.effect == "pause":
-                self._record.end(owed.began_s, HELD, rule.fault)
-                await self._faults.hold(rule)
+                await self._hold(owed, rule, KILLED_AFTER)
             else:
-                outcome = self._fall_silent(rule)
-        elif self._kind != _RENEWAL:
+                outcome = self._fall_silent(rule, owed.began_s)
+        elif self._kind != _RENEWAL and not owed.is_spared:
             self._faults.note_activity(partial(self._overtakes, owed.request, outcome))
         self._end(self._owed.popleft(), outcome)
 
@@ -262,22 +302,27 @@ class _FaultyCall:
 
     def _hit_events(self, response: Any) -> None:
         """Record a message with events, and lose it if a fault says so."""
+        if self._is_spared():
+            return
         began_s = 0.0
         if self._record.is_on:
-            caller = self._call.origin()[0]
-            began_s = self._record.begin(caller, WATCH_EVENT, _ranges(response), "local")
+            ranges = _ranges(response)
+            began_s = self._record.begin(
+                self._port, WATCH_EVENT, ranges, "local", incarnation=self._incarnation
+            )
         rule = self._faults.request(WATCH_EVENT, concerns=partial(_concerns, response))
         if rule is not None and self._faults.strike(rule):
-            self._record.end(began_s, self._fall_silent(rule), rule.fault)
+            self._record.end(began_s, self._fall_silent(rule, began_s), rule.fault)
         else:
             self._record.end(began_s, OK)
 
-    def _fall_silent(self, rule: ClientRule) -> str:
+    def _fall_silent(self, rule: ClientRule, began_s: float) -> str:
         """Lose this reply and all later ones. Return the outcome for the record."""
         self._is_silent = True
+        self._lost_s = began_s
         if rule.reset_ms is not None:
             self._reset = asyncio.get_running_loop().call_later(
-                rule.reset_ms / 1000, self._listener.reset_caller, self._call.origin()[0]
+                rule.reset_ms / 1000, self._listener.reset_caller, self._port
             )
         return RESET if rule.reset_ms == 0 else LOST
 
@@ -333,7 +378,8 @@ class _WatchFaults:
         self._faults, self._watches, self._member = faults, watches, member
 
     def _of_clients(self) -> list[Any]:
-        return [watch for watch in self._watches.open() if watch.id != OWN_WATCH_ID]
+        watches = (watch for watch in self._watches.open() if watch.id != OWN_WATCH_ID)
+        return [watch for watch in watches if not self._faults.callers.spares(watch.stream.caller)]
 
     def end(self, rule: ClientRule) -> None:
         """Cancel the watches whose range has a key with the rule's prefix."""

@@ -19,6 +19,7 @@ import secrets
 import time
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
+from contextvars import ContextVar
 from dataclasses import dataclass
 from itertools import count, groupby, takewhile
 from typing import Any, Final
@@ -28,6 +29,7 @@ from msgspec.structs import replace
 
 from cluster.client.paging import ALL, WAIT_MS
 from cluster.client.types import LOCAL, ClientError, prefix_end
+from cluster.common.files.copies import Incarnation
 from cluster.services.etcd.limits import MESSAGE_BYTES_MAX
 from cluster.services.etcd.member import Member
 from cluster.services.etcd.messages import event_of, event_type
@@ -55,6 +57,8 @@ BACKLOG_BYTES_MAX: Final = 64 * MIB
 """Bounds a message and a queue where etcd has no bound: the default size of the whole history."""
 EMPTY_WATCH: Final = rpc_pb2.WatchRequest(create_request={"key": b"b", "range_end": b"a"})
 """Stands in for a watch that must fail. The service refuses it, so the replies keep the order of the requests."""
+CALLER: Final = ContextVar[Incarnation | None]("caller", default=None)
+"""The copy of a user's service that has made the present call, if any."""
 _WHOLE_STREAM: Final = -1
 _RETRY_S: Final = 0.05
 _DRAIN_LOOK_S: Final = 0.005
@@ -99,6 +103,7 @@ class Stream:
 
     def __init__(self, member: Member, feed: Watches) -> None:
         self.watches: dict[int, _Watch] = {}
+        self.caller = CALLER.get()
         self.has_room = asyncio.Event()
         self.has_room.set()
         self._member, self._feed = member, feed

@@ -6,10 +6,10 @@
     topics          topics, topic_requests, config_requests, configs
     Produce         records, batches
     Fetch           fetch, cursor, encoding, offsets
-    groups          groups, commits, coordinator, membership
+    groups          groups, commits, coordinator, membership, shortcuts
     transactions    transactions, producers
 
-`audit` logs errors that Kafka would not give.
+`audit` logs errors that Kafka would not give. `interception` records the requests, and applies their faults.
 `fencing` shuts out deposed coordinators, and `faults` builds the responses of `client fail`. Only running rebalances
 and the heartbeats of members are in a gateway's memory alone; all else is in the cluster.
 """

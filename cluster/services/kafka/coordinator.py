@@ -8,7 +8,7 @@ import contextlib
 import threading
 import time
 from collections.abc import Callable, Iterator
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import msgspec
 from kafka import errors
@@ -28,9 +28,10 @@ from cluster.client.dlog.groups import (
 from cluster.client.dlog.map import Map, decoded
 from cluster.client.store import Store, with_prefix
 from cluster.client.types import ClientError
+from cluster.common.files.copies import Incarnation
 from cluster.services.kafka.brokers import Brokers
 from cluster.services.kafka.fencing import CoordinatorTerm, Fencing
-from cluster.services.kafka.membership import Group, Roster
+from cluster.services.kafka.membership import Group, Roster, Storage
 from cluster.services.kafka.wire import CodeError
 from node.kv.model import Delete, Grant, KeepAlive, Put, RefusedError, Step
 from node.kv.reserved import Scope
@@ -46,6 +47,8 @@ _LATE_S: Final = 0.5
 _SILENCE_STEP_S: Final = 0.5
 """`Group.silences` is stored in these steps. Once all members have found their coordinator, nothing is written."""
 
+type GroupFactory = Callable[[Storage, Roster], Group]
+
 
 class Seat:
     """One group during one tenure. Implements `membership.Storage`."""
@@ -56,10 +59,11 @@ class Seat:
         name: str,
         tenure: CoordinatorTerm,
         roster: Roster,
-        initial_delay_s: float,
+        new_group: GroupFactory,
     ) -> None:
         """Raises `ClientError`."""
-        self.tenure, self.group = tenure, Group(self, roster, initial_delay_s=initial_delay_s)
+        self.tenure = tenure
+        self.group = new_group(self, roster)
         self.stored = stored.Groups(tenure.map)
         self._name, self._run = name, admin.session.run
         self._store = Store(admin.map, scope=Scope.INTERNAL)
@@ -181,11 +185,18 @@ class Seat:
                     group.excuse(time.monotonic() - slept_at)
 
 
+class Eviction(NamedTuple):
+    """How many members were evicted, and how many remain in their groups."""
+
+    evicted: int
+    remaining: int
+
+
 class Coordinator:
     """Any thread may use it. The methods raise `ClientError`."""
 
-    def __init__(self, admin: Admin, brokers: Brokers, initial_delay_s: float) -> None:
-        self._initial_delay_s = initial_delay_s
+    def __init__(self, admin: Admin, brokers: Brokers, new_group: GroupFactory) -> None:
+        self._new_group = new_group
         self._admin, self._brokers, self._run = admin, brokers, admin.session.run
         self._map = admin.session.map_of(admin.map)
         self._tenures = Fencing(admin, brokers, "groups")
@@ -207,7 +218,7 @@ class Coordinator:
             if seat is not None and not seat.tenure.is_over:
                 return seat
             tenure = self._tenures.of(name)
-            seat = Seat(self._admin, name, tenure, self._load(name), self._initial_delay_s)
+            seat = Seat(self._admin, name, tenure, self._load(name), self._new_group)
             wanted = self._run(self._admin.groups.rebalances) if seat.group.members else {}
             with self._lock:
                 if len(self._seats) >= GROUPS_MAX:
@@ -236,15 +247,17 @@ class Coordinator:
         with self._lock:
             self._forget(lambda name, _: everything or not self._brokers.coordinates(name))
 
-    def evict(self, name: str = "") -> int:
-        """End the sessions of the members of one group, or of all. Return their number."""
+    def evict(self, name: str, is_chosen: Callable[[Incarnation | None], bool]) -> Eviction:
+        """End the sessions of the chosen members of one group, or of all groups if `name` is empty."""
         with self._lock:
             groups = [seat.group for its, seat in self._seats.items() if name in ("", its)]
-        evicted = 0
+        evicted = remaining = 0
         for group in groups:
             with group.changed:
-                evicted += group.evict()
-        return evicted
+                if count := group.evict(is_chosen):
+                    evicted += count
+                    remaining += len(group.members)
+        return Eviction(evicted, remaining)
 
     def _forget(self, is_gone: Callable[[str, Seat], bool]) -> None:
         for name in [name for name, seat in self._seats.items() if is_gone(name, seat)]:

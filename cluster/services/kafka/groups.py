@@ -11,12 +11,13 @@ from cluster.client.dlog.admin import Admin
 from cluster.client.dlog.errors import LogError
 from cluster.client.dlog.groups import KAFKA
 from cluster.client.types import ClientError
+from cluster.common.files.copies import Incarnation
 from cluster.common.files.endpoints import HOST
 from cluster.emulator.spec import ClusterSpec
 from cluster.services.kafka.brokers import Brokers, scaled_ms
 from cluster.services.kafka.coordinator import Coordinator
 from cluster.services.kafka.fencing import LOADING
-from cluster.services.kafka.membership import Caller, Group, Profile
+from cluster.services.kafka.membership import Caller, Group, Profile, Shortcuts
 from cluster.services.kafka.wire import CodeError, Fields, code_of
 from node.config import BROKER_SESSION_MS, OWN_BROKER_SESSION_MS
 
@@ -48,8 +49,12 @@ def _caller(request: Any) -> Caller:
 class Groups:
     """Any thread may use it."""
 
-    def __init__(self, admin: Admin, brokers: Brokers, spec: ClusterSpec) -> None:
-        self.coordinator = Coordinator(admin, brokers, scaled_ms(spec, INITIAL_DELAY_MS) / 1000)
+    def __init__(
+        self, admin: Admin, brokers: Brokers, spec: ClusterSpec, shortcuts: Shortcuts
+    ) -> None:
+        delay_s = scaled_ms(spec, INITIAL_DELAY_MS) / 1000
+        new_group = partial(Group, initial_delay_s=delay_s, shortcuts=shortcuts)
+        self.coordinator = Coordinator(admin, brokers, new_group)
         self._admin, self._brokers, self._run = admin, brokers, admin.session.run
         self._session_ms = range(session_ms_min(spec), SESSION_MS_MAX + 1)
 
@@ -58,12 +63,12 @@ class Groups:
         members = self._run(self._admin.groups.members, name)
         return {member: log for member, log in members.items() if member != KAFKA}
 
-    def join(self, request: Any) -> Fields:
-        """Answer JoinGroup."""
+    def join(self, request: Any, incarnation: Incarnation | None = None) -> Fields:
+        """Answer JoinGroup. `incarnation` is the sender, if that is a copy of a user's service."""
         answer = {"member_id": request.member_id, "protocol_name": "", "leader": "", "members": []}
-        return answer | status_of(partial(self._join, request))
+        return answer | status_of(partial(self._join, request, incarnation))
 
-    def _join(self, request: Any) -> Fields:
+    def _join(self, request: Any, incarnation: Incarnation | None) -> Fields:
         seat = self.coordinator.seat(request.group_id)
         if request.session_timeout_ms not in self._session_ms:
             raise CodeError(errors.InvalidSessionTimeoutError)
@@ -78,6 +83,7 @@ class Groups:
             request.session_timeout_ms / 1000,
             rebalance_ms / 1000,
             request.group_instance_id,
+            incarnation,
         )
         with self.coordinator.timed(seat) as group:
             if not (name := request.member_id):

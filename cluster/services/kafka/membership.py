@@ -18,13 +18,14 @@ import math
 import threading
 import time
 from collections import Counter
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass
 from typing import Final, Literal, NamedTuple, Protocol
 
 import msgspec
 from kafka import errors
 
+from cluster.common.files.copies import Incarnation
 from cluster.services.kafka.wire import CodeError
 
 MEMBERS_MAX: Final = 256
@@ -39,6 +40,8 @@ class Profile(msgspec.Struct, frozen=True):
     session_s: float
     rebalance_s: float
     instance: str | None = None
+    incarnation: Incarnation | None = None
+    """The copy of a user's service that the member is."""
 
 
 class Caller(NamedTuple):
@@ -81,6 +84,16 @@ class Storage(Protocol):
         """Store the roster."""
 
 
+class Shortcuts(Protocol):
+    """Knows when a wait is pointless (`cluster.services.kafka.shortcuts`)."""
+
+    def has_died(self, incarnation: Incarnation) -> bool:
+        """Tell whether a member will never send a request again."""
+
+    def are_all(self, incarnations: Collection[Incarnation | None]) -> bool:
+        """Tell whether no member besides these can come."""
+
+
 class Group:
     """The caller holds `changed`. The methods raise `CodeError`, and what the storage raises."""
 
@@ -91,8 +104,10 @@ class Group:
         clock: Callable[[], float] = time.monotonic,
         *,
         initial_delay_s: float = 0.0,
+        shortcuts: Shortcuts | None = None,
     ) -> None:
         """An empty group waits `initial_delay_s` for more members before it completes a rebalance."""
+        self._shortcuts = shortcuts
         self.changed = threading.Condition()
         """Notified when the state or the members change."""
         self.members = {
@@ -164,6 +179,9 @@ class Group:
             self._delayed_until, self._has_newcomer = self._clock() + self._initial_delay_s, False
         elif known is None and self.generation == 0:
             self._has_newcomer = True
+        incarnations = [each.profile.incarnation for each in self.members.values()]
+        if self._delayed_until and self._shortcuts and self._shortcuts.are_all(incarnations):
+            self._delayed_until = None
         member.has_joined, before = True, self.generation
         self._wait(name, lambda: self.generation != before)
         return None
@@ -255,9 +273,10 @@ class Group:
             self.changed.notify_all()  # the others stop waiting for static members
         return min([*ends, self._end_of_delay(now)])
 
-    def evict(self) -> int:
-        """End the sessions now, and return their number. A member that waits here cannot time out."""
-        gone = [name for name, x in self.members.items() if not x.waiting]
+    def evict(self, is_chosen: Callable[[Incarnation | None], bool] = lambda _: True) -> int:
+        """End the chosen sessions now, and return their number. A member that waits here cannot time out."""
+        idle = {name: member for name, member in self.members.items() if not member.waiting}
+        gone = [name for name, member in idle.items() if is_chosen(member.profile.incarnation)]
         for name in gone:
             del self.members[name]
         if gone:
@@ -288,10 +307,18 @@ class Group:
     def _end_of(self, member: Member) -> float:
         if member.waiting:
             return math.inf
+        if self._is_gone_for_good(member.profile):
+            return -math.inf
         is_preparing = self.state == "PreparingRebalance"
         is_awaited = not is_preparing or not (member.has_joined or member.profile.instance)
         silent_at = member.seen_at + member.profile.session_s
         return min(silent_at, self._deadline) if is_awaited else silent_at
+
+    def _is_gone_for_good(self, profile: Profile) -> bool:
+        """A static member is not: its next process takes its place without a rebalance."""
+        if self._shortcuts is None or profile.incarnation is None or profile.instance:
+            return False
+        return self._shortcuts.has_died(profile.incarnation)
 
     def _holder(self, instance: str | None) -> str | None:
         held = (name for name, x in self.members.items() if x.profile.instance == instance)

@@ -29,6 +29,7 @@ from kafka.protocol import metadata as m
 from kafka.protocol import producer as p
 
 from cluster.client.dlog.admin import Admin
+from cluster.common.files.copies import Incarnation
 from cluster.common.files.requests import Access, Trait
 from cluster.emulator.faults.apis import KAFKA_WRITES
 from cluster.emulator.spec import ClusterSpec
@@ -41,6 +42,7 @@ from cluster.services.kafka.faults import failed, failed_in_part, kind_of, topic
 from cluster.services.kafka.fetch import Fetcher
 from cluster.services.kafka.groups import Groups
 from cluster.services.kafka.leaders import Leaders
+from cluster.services.kafka.membership import Shortcuts
 from cluster.services.kafka.metadata import Metadata
 from cluster.services.kafka.offsets import Offsets
 from cluster.services.kafka.placement import Placement
@@ -77,7 +79,7 @@ def _by_the_server(_request: Any) -> Fields:
 class Broker:
     """What all connections of a gateway share."""
 
-    def __init__(self, admin: Admin, node: int, spec: ClusterSpec) -> None:
+    def __init__(self, admin: Admin, node: int, spec: ClusterSpec, shortcuts: Shortcuts) -> None:
         self.admin, self.brokers = admin, Brokers(node)
         self.topics = Topics(admin, self.brokers, spec)
         self.placement = Placement(admin, self.topics)
@@ -86,7 +88,7 @@ class Broker:
         self.metadata = Metadata(
             admin, self.topics, self.placement, self.topic_requests.create_missing
         )
-        self.groups = Groups(admin, self.brokers, spec)
+        self.groups = Groups(admin, self.brokers, spec, shortcuts)
         self.commits = Commits(admin, self.topics, self.groups)
         self.transactions = Transactions(admin, self.topics, self.commits)
         self.producers = Producers(admin, self.topics, self.placement)
@@ -100,7 +102,11 @@ class Broker:
 class Connection:
     """Answers the requests of one client."""
 
-    def __init__(self, broker: Broker, backlogs: Backlogs) -> None:
+    def __init__(
+        self, broker: Broker, backlogs: Backlogs, incarnation: Incarnation | None = None
+    ) -> None:
+        self.incarnation = incarnation
+        """The copy of a user's service that the client is."""
         self.quiet_at = 0.0
         """When no request was last seen waiting on this connection (monotonic s). The next one came later."""
         self._is_librdkafka = False
@@ -143,7 +149,7 @@ class Connection:
             return lambda request: answer(request, self.quiet_at)
 
         return (
-            _Api(c.JoinGroupRequest, 0, 9, groups.join),
+            _Api(c.JoinGroupRequest, 0, 9, lambda request: groups.join(request, self.incarnation)),
             _Api(c.SyncGroupRequest, 0, 5, groups.sync),
             _Api(c.HeartbeatRequest, 0, 4, groups.heartbeat),
             _Api(c.LeaveGroupRequest, 0, 5, groups.leave),

@@ -14,9 +14,9 @@ import time
 import traceback
 from collections import deque
 from concurrent.futures import Future, ThreadPoolExecutor
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import lru_cache, partial
-from typing import Any, Final, Literal, cast, override
+from typing import Any, Final, Literal, override
 
 from kafka.protocol import metadata as m
 from kafka.protocol import producer as p
@@ -24,31 +24,25 @@ from kafka.protocol import producer as p
 from cluster.client.api import set_timeout
 from cluster.client.connections import hardware_margin_s
 from cluster.client.dlog.admin import Admin
+from cluster.common.files.copies import ServiceFiles
 from cluster.common.files.early_acks import EarlyAcks
 from cluster.common.files.requests import (
-    APPLIED_LATE,
-    HELD,
-    LOST,
     OK,
-    RESET,
     UNANSWERED,
-    WITH_RECORDS,
     RequestWriter,
 )
-from cluster.emulator.faults.apis import KAFKA_WRITES, LATE_ERRORS
-from cluster.emulator.faults.kafka_codes import KAFKA_ERRORS
 from cluster.emulator.status.frames import ClusterFrame
-from cluster.external.proxy.client_rules import ClientRule
 from cluster.external.proxy.guard import Guard
-from cluster.external.proxy.listener import Listener, caller_of, has_hung_up, reset
+from cluster.external.proxy.listener import Listener, caller_of, has_hung_up
 from cluster.services.common.activity import Activity
 from cluster.services.common.gateway_process import GatewayProcess
-from cluster.services.common.late_writes import LateWrites
 from cluster.services.kafka.audit import check_answer, codes_in
 from cluster.services.kafka.backlog import Backlogs
+from cluster.services.kafka.interception import UNSEEN, Arrival, Interceptor, outcome_of
 from cluster.services.kafka.leaders import Leaders
 from cluster.services.kafka.records import EARLY, NEWEST_VERSION, OLDEST_VERSION, Records
-from cluster.services.kafka.requests import Broker, Connection, Description
+from cluster.services.kafka.requests import Broker, Connection
+from cluster.services.kafka.shortcuts import ServiceShortcuts
 from cluster.services.kafka.wire import Fields, framed
 from node.console import say
 from node.limits import KIB, MIB
@@ -63,10 +57,6 @@ AHEAD_MAX: Final = 3
 TIMEOUT_S: Final = 3.0
 """For a request to the cluster. After that, the client gets an error, and tries again."""
 
-_REFUSING: Final = "fail", "fail-part", "apply-late"
-"""The effects that answer with an error, instead of applying the request now."""
-_AFTER_LATE_WRITES: Final = *KAFKA_WRITES, "JoinGroup", "LeaveGroup"
-"""A coordinator has accepted a late commit already, so a later change of the group must not refuse it."""
 _SMALL_PRODUCE_BYTES_MAX: Final = 4 * KIB
 """The event loop decodes such a request itself, because handing it to a thread costs more than decoding it."""
 _DRAIN_LOOK_S: Final = 0.002
@@ -74,7 +64,6 @@ _PRODUCE: Final = struct.pack(">h", p.ProduceRequest.API_KEY)
 _SMALL_TALK: Final = tuple(
     struct.pack(">h", x.API_KEY) for x in (m.ApiVersionsRequest, m.MetadataRequest)
 )
-_ERROR_NAMES: Final = {code: name for name, code in KAFKA_ERRORS.items()}
 _say_once: Final = lru_cache(64)(say)
 """A client may repeat its mistake twenty times a second."""
 
@@ -96,27 +85,12 @@ class _Reader(asyncio.StreamReader):
         return data
 
 
-def _outcome(fields: Fields, ok: str = OK) -> str:
-    if code := next(codes_in(fields), 0):
-        return _ERROR_NAMES.get(code, f"error {code}")
-    fetched = (x for topic in fields.get("responses", ()) for x in topic.get("partitions", ()))
-    return WITH_RECORDS if any(x.get("records") for x in fetched) else ok
-
-
 def _decode_produce(frame: bytes) -> Any:
     """Decode a Produce request, but not its batches. Raises an error of any kind if it is malformed."""
     version = int.from_bytes(frame[2:4])
     if not OLDEST_VERSION <= version <= NEWEST_VERSION:
         raise ValueError(f"version {version} of Produce is not supported")
     return p.ProduceRequest.decode(frame, version=version, header=True)
-
-
-def _concerns(request: Description, rule: ClientRule) -> bool:
-    if rule.effect == "fail-part" and "several partitions" not in request.traits:
-        return False
-    if rule.effect == "apply-late" and request.access != "write":
-        return False  # with acks=0 or 1, a broker waits for nothing
-    return not rule.topic or rule.topic in request.topics
 
 
 def _is_quiet(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> bool:
@@ -135,6 +109,8 @@ class _Intake:
     writer: asyncio.StreamWriter
     state: Literal["listening", "reading", "blocked"] = "listening"
     """A blocked one reads nothing before it has answered its present request, which may take long."""
+    lost: Arrival = UNSEEN
+    """The request whose response a fault has lost."""
 
     @property
     def is_behind(self) -> bool:
@@ -215,7 +191,8 @@ class KafkaServer:
     def __init__(self, port: GatewayProcess) -> None:
         keep_freed_memory()
         self._port = port
-        self._broker = Broker(Admin(port.endpoints, TIMEOUT_S), port.node, port.spec)
+        shortcuts = ServiceShortcuts(ServiceFiles(port.run_dir))
+        self._broker = Broker(Admin(port.endpoints, TIMEOUT_S), port.node, port.spec, shortcuts)
         self._threads = ThreadPoolExecutor(CONNECTIONS_MAX, "kafka")
         session = self._broker.admin.session
         leaders = Leaders(session, self._broker.placement)
@@ -223,15 +200,17 @@ class KafkaServer:
         self._backlogs = Backlogs(session.router.loop, leaders, self._broker.brokers, acks)
         self._connections: set[_Intake] = set()
         self._activity = Activity(port.run_dir, port.node)
-        self._record = RequestWriter(port.run_dir, port.node)
+        record, coordinator = (
+            RequestWriter(port.run_dir, port.node),
+            self._broker.groups.coordinator,
+        )
+        self._interceptor = Interceptor(port.faults, record, coordinator, self._threads)
         self._listener = Listener(
             port.faults,
             Guard(port.run_dir, port.spec.open_to),
             lambda: asyncio.StreamReaderProtocol(_Reader(MIB), self._serve),
         )
         self._running_since = port.frame.node(port.node).process.since_unix_ms
-        port.faults.verbs["evict"] = self._evict
-        self._late = LateWrites(port.faults)
 
     def see(self, frame: ClusterFrame) -> None:
         """Take the newest frame."""
@@ -250,115 +229,78 @@ class KafkaServer:
 
     async def drain(self) -> None:
         """Wait until the requests that have arrived are read. With acks=0, a producer does not wait for that."""
-        await self._late.wait()
+        await self._interceptor.late.wait()
         while any(one.is_behind for one in self._connections):
             await asyncio.sleep(_DRAIN_LOOK_S)
 
-    def _evict(self, rule: ClientRule) -> None:
-        for _ in range(self._broker.groups.coordinator.evict(rule.group)):
-            self._port.faults.strike(rule)
-
-    async def _begin(
-        self, connection: Connection, frame: bytes, writer: asyncio.StreamWriter
-    ) -> tuple[ClientRule | None, float]:
-        """Return the fault that has chosen a request, and its time in the record. It may hold the request."""
-        faults, record, began_s = self._port.faults, self._record, 0.0
-        if not (faults.rules or record.is_on):
-            return None, began_s
-        loop = asyncio.get_running_loop()
-        one = await loop.run_in_executor(self._threads, connection.describe, frame)
-        if record.is_on and one.kind:
-            ranges = ((x.encode(), x.encode() + b"\0") for x in one.topics)
-            began_s = record.begin(
-                caller_of(writer),
-                one.kind,
-                ranges,
-                one.access,
-                version=one.version,
-                traits=one.traits,
-            )
-        rule = faults.request(one.kind, has_reply=one.has_reply, concerns=partial(_concerns, one))
-        if rule is not None and rule.effect == "before":
-            record.end(began_s, HELD, rule.fault)
-            await faults.hold(rule)
-        if one.kind in _AFTER_LATE_WRITES:
-            await self._late.flush()
-        if rule is not None and rule.effect == "apply-late":
-            rule = replace(rule, error=LATE_ERRORS[one.kind])
-        return rule, began_s
-
-    def _put_off(
-        self, connection: Connection, frame: bytes, produced: _Produced, fault: int, began_s: float
-    ) -> None:
-        """Keep a write for later. Its client gets an error meanwhile."""
-        in_thread = partial(asyncio.get_running_loop().run_in_executor, self._threads)
-
-        async def apply() -> None:
-            if frame.startswith(_PRODUCE):
-                _, outcome = await produced.begin(frame, 0, in_part=False)
-                fields = await asyncio.wrap_future(outcome)
-            else:
-                fields, _ = await in_thread(connection.answer, frame)
-            if not any(codes_in(fields)):
-                self._record.end(began_s, APPLIED_LATE, fault)
-
-        self._late.add(fault, apply)
-
     async def _answer(
-        self,
-        connection: Connection,
-        frame: bytes,
-        intake: _Intake,
-        produced: _Produced,
+        self, connection: Connection, frame: bytes, intake: _Intake, produced: _Produced
     ) -> bool:
-        """Answer one request, unless a fault hits it. Return False if its response is lost.
-
-        Only a response without an error is lost or replaced, so the proof of the fault counts no refused request.
-        """
-        in_thread = partial(asyncio.get_running_loop().run_in_executor, self._threads)
-        faults, end = self._port.faults, self._record.end
-        rule, began_s = await self._begin(connection, frame, intake.writer)
-        if rule is not None and rule.effect == "before" and intake.writer.is_closing():
+        """Answer one request, unless a fault hits it. Return False if its response is lost."""
+        arrival = await self._interceptor.begin(connection, frame, intake.writer)
+        if arrival.effect == "before" and intake.writer.is_closing():
             return False  # the event has broken its connection
-        if rule is not None and rule.effect == "apply-late":
-            self._put_off(connection, frame, produced, rule.fault, began_s)
-        code = KAFKA_ERRORS[rule.error] if rule and rule.effect in _REFUSING else 0
-        in_part = rule is not None and rule.effect == "fail-part"
-        after = rule if rule and rule.effect in ("fail-after", "lose-reply") else None
-        fault = rule.fault if rule and not after else 0
-
-        def is_hit(fields: Fields) -> bool:
-            return after is not None and not any(codes_in(fields)) and faults.strike(after)
-
+        if arrival.effect == "apply-late":
+            self._interceptor.put_off(arrival, partial(self._apply, connection, frame, produced))
         if frame.startswith(_PRODUCE):
-            request, outcome = await produced.begin(frame, code, in_part=in_part)
-            if began_s:
-                ok = OK if request.expect_response() else UNANSWERED
-                outcome.add_done_callback(lambda x: end(began_s, _outcome(x.result(), ok), fault))
-            if not (was_hit := after is not None and is_hit(await asyncio.wrap_future(outcome))):
-                produced.add(request, outcome)
+            if await self._produce(arrival, frame, produced):
                 return True
-            await produced.wait()
-            response = b""  # the fault replaces it
+            response = None
         else:
             intake.state = "blocked"
-            answer = partial(connection.answer, frame, code, in_part=in_part)
-            fields, response = await in_thread(answer)
-            end(began_s, _outcome(fields) if began_s else "", fault)
-            was_hit = is_hit(fields)
-        if after is not None and was_hit:
-            end(began_s, after.error or (RESET if after.reset_ms == 0 else LOST), after.fault)
-            if after.reset_ms is not None:
-                transport = cast("asyncio.Transport", intake.writer.transport)
-                asyncio.get_running_loop().call_later(after.reset_ms / 1000, reset, transport)
-            if after.effect == "lose-reply":
-                return False
-            _, response = await in_thread(connection.answer, frame, KAFKA_ERRORS[after.error])
+            response = await self._respond(arrival, connection, frame)
+        if response is None:
+            response = await self._interceptor.spoil(arrival, connection, frame, intake.writer)
+        if response is None:
+            intake.lost = arrival
+            return False
         now = time.monotonic()
         if _is_quiet(intake.reader, intake.writer):
             connection.quiet_at = now
         intake.writer.write(response)
         return True
+
+    async def _produce(self, arrival: Arrival, frame: bytes, produced: _Produced) -> bool:
+        """Apply a Produce, and queue its response. Return False instead if a fault spoils that."""
+        interceptor, in_part = self._interceptor, arrival.effect == "fail-part"
+        request, outcome = await produced.begin(frame, arrival.error_code, in_part=in_part)
+        if arrival.began_s:
+            ok = OK if request.expect_response() else UNANSWERED
+            outcome.add_done_callback(
+                lambda done: interceptor.record_end(arrival, outcome_of(done.result(), ok))
+            )
+        if arrival.awaits_response:
+            fields = await asyncio.wrap_future(outcome)
+            if interceptor.strikes(arrival, fields):
+                await produced.wait()
+                if arrival.effect != "pause":
+                    return False
+                await interceptor.hold_response(arrival, fields)
+        produced.add(request, outcome)
+        return True
+
+    async def _respond(
+        self, arrival: Arrival, connection: Connection, frame: bytes
+    ) -> bytes | None:
+        """Apply a request other than Produce, and return its response; None if a fault spoils that."""
+        in_part = arrival.effect == "fail-part"
+        answer = partial(connection.answer, frame, arrival.error_code, in_part=in_part)
+        fields, response = await asyncio.get_running_loop().run_in_executor(self._threads, answer)
+        self._interceptor.end(arrival, fields)
+        if self._interceptor.strikes(arrival, fields):
+            if arrival.effect != "pause":
+                return None
+            await self._interceptor.hold_response(arrival, fields)
+        return response
+
+    async def _apply(self, connection: Connection, frame: bytes, produced: _Produced) -> Fields:
+        """Apply a write for which no client waits."""
+        if frame.startswith(_PRODUCE):
+            _, outcome = await produced.begin(frame, 0, in_part=False)
+            return await asyncio.wrap_future(outcome)
+        loop = asyncio.get_running_loop()
+        fields, _ = await loop.run_in_executor(self._threads, connection.answer, frame)
+        return fields
 
     async def _converse(self, intake: _Intake) -> None:
         reader, writer = intake.reader, intake.writer
@@ -369,7 +311,8 @@ class KafkaServer:
             self._backlogs,
             self._activity.note_records,
         )
-        connection = Connection(self._broker, self._backlogs)
+        incarnation = self._port.faults.callers.incarnation_at(caller_of(writer))
+        connection = Connection(self._broker, self._backlogs, incarnation)
         produced = _Produced(records, writer, self._activity, self._threads)
         try:
             while True:
@@ -395,6 +338,7 @@ class KafkaServer:
             while await reader.read(MIB):  # responses keep their order, so no later one can follow
                 pass
         finally:
+            self._interceptor.abandon(intake.lost)
             await produced.wait()
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

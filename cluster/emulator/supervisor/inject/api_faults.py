@@ -15,6 +15,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 from cluster.common.exits import OperationFailedError, UsageError
+from cluster.common.files.copies import ServiceFiles
 from cluster.emulator.status.faults import COMPACTED_AT
 from cluster.emulator.supervisor.inject.faults import Faults, Running
 from cluster.emulator.supervisor.operations import Operation, Operations
@@ -67,7 +68,9 @@ def expire_leases(faults: Faults, fault: Running) -> Operation[None]:
     """Revoke leases, as etcd's leader does when they expire.
 
     `--key` selects the leases of the keys with that prefix. `--lease N` selects only the Nth, oldest key first.
+    While a test runs a service, only its leases count, or those of its `--copy`.
     """
+    is_chosen = _choice_of_leases(faults, fault)
     key = str(fault.given.get("key", "")).encode()
     position = fault.option("lease")
 
@@ -83,6 +86,7 @@ def expire_leases(faults: Faults, fault: Running) -> Operation[None]:
                 for lease_id in dict.fromkeys([*leases, *listed])
                 if lease_id not in reserved.LEASE_IDS
             ]
+        leases = list(filter(is_chosen, leases))
         if position:
             leases = leases[position - 1 : position]
         expired = 0
@@ -96,6 +100,19 @@ def expire_leases(faults: Faults, fault: Running) -> Operation[None]:
         return expired
 
     fault.struck((yield from _as_client(faults, fault, expire)))
+
+
+def _choice_of_leases(faults: Faults, fault: Running) -> Callable[[int], bool]:
+    """Return the test for whether a lease belongs to a client that the fault can affect."""
+    files, rule = ServiceFiles(faults.run_dir), fault.client_rule
+    assert rule is not None
+    table, sightings = files.table(), files.leases()
+
+    def is_chosen(lease: int) -> bool:
+        incarnation = sightings[lease].incarnation if lease in sightings else None
+        return rule.selects(incarnation) and not (table and table.spares(incarnation))
+
+    return is_chosen
 
 
 def _leases_of_keys(store: Store, prefix: bytes) -> list[int]:

@@ -1,6 +1,6 @@
 """Runs the faults between clients and gateways. The gateways apply their rules: `cluster.external.proxy.faults`.
 
-Some verbs need more than a rule. Their steps are in `api_faults` and `held_requests`.
+Some verbs need more than a rule. Their steps are in `api_faults`, `held_requests` and `service_faults`.
 
 A *gateway* serves etcd's or Kafka's API for one node. A *rule* tells the gateways what a fault does to which requests.
 A *tally* is a counter in a file, which all gateways share.
@@ -9,8 +9,8 @@ A *tally* is a counter in a file, which all gateways share.
 from typing import Final
 
 from cluster.common.exits import UsageError
-from cluster.emulator.faults.apis import ERRORS, apis_for, fitting_error
-from cluster.emulator.supervisor.inject import api_faults, held_requests
+from cluster.emulator.faults.apis import ERRORS, OF_SERVICES, apis_for, fitting_error
+from cluster.emulator.supervisor.inject import api_faults, held_requests, service_faults
 from cluster.emulator.supervisor.inject.faults import Faults, Procedure, Running
 from cluster.emulator.supervisor.operations import Operation
 from cluster.external.proxy.client_rules import ClientRule, Tally
@@ -23,10 +23,11 @@ def at_the_gateways(faults: Faults, fault: Running) -> Operation[None]:
     """Run a fault of the group `client`: create its tallies, apply its rule until it ends, and clean up."""
     rule = _rule(faults, fault)
     tally = Tally(faults.run_dir, fault.number, rule.times)
-    # These count the affected requests, those skipped before `--nth`, and the others beside a held request.
+    # These have the affected requests, those skipped before `--nth`, and the sender and the rivals of a held request.
     counters = (
         tally,
         Tally.of_skipped(faults.run_dir, rule),
+        Tally.of_held(faults.run_dir, rule.fault),
         Tally.of_others(faults.run_dir, rule.fault),
     )
     for counter in counters:
@@ -70,8 +71,7 @@ def _rule(faults: Faults, fault: Running) -> ClientRule:
         error = fitting_error(requests, given.get("error"))
     return ClientRule(
         fault=fault.number,
-        # That error tells the client that the batch is in the log, so the request must be applied first.
-        effect="fail-after" if (verb.word, error) == ("fail", _AFTER_APPEND) else verb.word,
+        effect=_effect(fault, error),
         nodes=fault.nodes,
         api=api,
         requests=tuple(filter(None, requests.split(","))),
@@ -88,7 +88,18 @@ def _rule(faults: Faults, fault: Running) -> ClientRule:
         group=str(given.get("group", "")),
         seed=fault.seed % (1 << 63),
         only=str(given.get("only", "")),
+        needs_service=verb.word in OF_SERVICES or (verb.word, api) == ("pause", "kafka"),
+        copy=fault.option("copy"),
+        is_fatal=verb.word == "crash",
     )
+
+
+def _effect(fault: Running, error: str) -> str:
+    """Return the verb whose effect the fault has at the gateways."""
+    word = fault.verb.word
+    if word in OF_SERVICES:
+        return "pause" if fault.option("applied") else "before"
+    return "fail-after" if (word, error) == ("fail", _AFTER_APPEND) else word
 
 
 def _between_rules(faults: Faults, fault: Running, tally: Tally) -> Operation[None]:
@@ -116,11 +127,14 @@ _STEPS: Final[dict[str, Procedure]] = {
     "apply-late": lambda _, fault: fault.hold(),
     "before": held_requests.before,
     "compact": api_faults.compact,
+    "crash": service_faults.crash,
     "expire-lease": api_faults.expire_leases,
     "expire-transaction": api_faults.expire_transactions,
     "move-coordinator": api_faults.move_coordinators,
     "move-leader": api_faults.move_leaders,
-    "pause": held_requests.pause,
+    "pause": service_faults.pause,
+    "race": service_faults.race,
     "rebalance": api_faults.rebalance,
+    "stop": service_faults.stop,
 }
 """The verbs that need more than a rule at the gateways."""

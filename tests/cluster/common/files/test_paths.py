@@ -7,6 +7,7 @@ import pytest
 
 from cluster.common.exits import CommandError, Exit
 from cluster.common.files.arrivals import trap_file
+from cluster.common.files.copies import CopyTable, Incarnation, ServiceFiles, Sighting
 from cluster.common.files.paths import (
     LOCK_FILE,
     FileLock,
@@ -193,7 +194,10 @@ def test_a_lock_that_was_removed_is_not_taken_from_its_next_holder(tmp_path):
 def test_a_persons_file_in_a_run_directory_survives(home):
     run_dir = run_dir_of("deck")
     leave_a_run_directory(run_dir)
-    Tally(run_dir, 12).create()
+    for tally in (Tally(run_dir, 12), Tally.of_others(run_dir, 12), Tally.of_held(run_dir, 12)):
+        tally.create()
+    ServiceFiles(run_dir).publish(CopyTable())
+    ServiceFiles(run_dir).add(Sighting(Incarnation(1, 1)))
     trap_file(run_dir, 2379).touch()
     (run_dir / "notes.txt").write_text("mine")
     assert remove_run_files(run_dir) == ["notes.txt"]

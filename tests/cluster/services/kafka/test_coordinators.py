@@ -16,7 +16,7 @@ from cluster.client.types import LOCAL, ModelQuery
 from cluster.emulator.faults.kafka_codes import KAFKA_ERRORS
 from cluster.services.kafka.brokers import Brokers
 from cluster.services.kafka.coordinator import Coordinator
-from cluster.services.kafka.membership import Caller, Profile
+from cluster.services.kafka.membership import Caller, Group, Profile
 from node.kv.model import ReadEvents, unpack_read
 from tests.cluster.services.comparison.kafka import calls
 from tests.cluster.services.kafka.raw import ask, ask_at, coordinator_of
@@ -200,7 +200,7 @@ def test_a_coordinator_waits_for_rebalances_at_its_own_node_but_not_long(home, m
     monkeypatch.setattr(Client, "submit", spy)
     with launched(home) as (cluster, admin):
         node = cluster.wait_ready(WAIT_S).leader() % 3 + 1
-        coordinator = Coordinator(admin, Brokers(node), 0)
+        coordinator = Coordinator(admin, Brokers(node), Group)
         with coordinator.timed(coordinator.seat("x")) as group:
             group.invite("member")
             group.join("member", Profile("client", {"range": b""}, 600, 600), "consumer")

@@ -6,14 +6,24 @@ import pytest
 from kafka import errors
 
 from cluster.client.types import IndefiniteError
+from cluster.common.files.copies import CopyTable, Entry, Incarnation, ServiceFiles
 from cluster.services.kafka.membership import Caller, Group, Profile, Roster
+from cluster.services.kafka.shortcuts import ServiceShortcuts
 from cluster.services.kafka.wire import CodeError
 
 SESSION_S, REBALANCE_S = 30, 10
 
 
-def profile(instance=None, protocols=("range",)):
-    return Profile("client", dict.fromkeys(protocols, b""), SESSION_S, REBALANCE_S, instance)
+def profile(instance=None, protocols=("range",), incarnation=None):
+    return Profile(
+        "client", dict.fromkeys(protocols, b""), SESSION_S, REBALANCE_S, instance, incarnation
+    )
+
+
+def shortcuts(tmp_path, *running, skips_waits=True):
+    files = ServiceFiles(tmp_path)
+    files.publish(CopyTable(tuple(Entry(incarnation, 0) for incarnation in running), skips_waits))
+    return ServiceShortcuts(files)
 
 
 class Desk:
@@ -186,3 +196,32 @@ def test_a_new_group_repeats_its_initial_delay_while_members_come(desk, ends):
         desk.do("expire")
     joined.result(30)
     assert desk.group.generation == 1
+
+
+@pytest.mark.parametrize(("is_explored", "gone"), [(True, {"dead"}), (False, set())])
+def test_an_exploration_does_not_wait_for_the_session_of_a_dead_copy(
+    desk, tmp_path, is_explored, gone
+):
+    profiles = {
+        "dead": profile(incarnation=Incarnation(1, 1)),
+        "static": profile("S", incarnation=Incarnation(1, 1)),
+        "alive": profile(incarnation=Incarnation(2, 2)),
+        "of the test": profile(),
+    }
+    roster = Roster(1, "consumer", "range", "dead", {x: (y, b"") for x, y in profiles.items()})
+    known = shortcuts(tmp_path, Incarnation(1, 3), Incarnation(2, 2), skips_waits=is_explored)
+    desk.group = Group(desk, roster, lambda: desk.now, shortcuts=known)
+    desk.do("expire")
+    assert profiles.keys() - desk.group.members.keys() == gone
+
+
+def test_a_new_group_waits_only_until_every_copy_has_joined(desk, tmp_path):
+    known = shortcuts(tmp_path, Incarnation(1, 1), Incarnation(2, 2))
+    desk.group = Group(desk, Roster(), lambda: desk.now, initial_delay_s=3, shortcuts=known)
+    for name in "ab":
+        desk.do("invite", name)
+    first = desk.joining("a", profile(incarnation=Incarnation(1, 1)))
+    assert desk.group.generation == 0
+    desk.do("join", "b", profile(incarnation=Incarnation(2, 2)), "consumer")
+    first.result(30)
+    assert (desk.group.generation, desk.now) == (1, 0)

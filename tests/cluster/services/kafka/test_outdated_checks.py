@@ -7,7 +7,9 @@ from kafka import errors
 from raftdeck import GroupConsumer, Producer
 
 from cluster.client.dlog.groups import Offset, Progress
+from cluster.common.files.copies import ServiceFiles
 from cluster.services.kafka.requests import Broker
+from cluster.services.kafka.shortcuts import ServiceShortcuts
 from cluster.services.kafka.topics import topic_id
 from tests.support.dlog import launched
 from tests.support.waiting import until
@@ -18,7 +20,7 @@ pytestmark = [pytest.mark.process, pytest.mark.long(1)]
 @pytest.fixture(scope="module")
 def broker(module_home):
     with launched(module_home, 1, kafka=True, kafka_port=0) as (cluster, admin):
-        yield Broker(admin, 1, cluster.spec)
+        yield Broker(admin, 1, cluster.spec, ServiceShortcuts(ServiceFiles(cluster.run_dir)))
 
 
 def followed_by(check, meanwhile):
