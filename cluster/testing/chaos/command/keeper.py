@@ -22,7 +22,14 @@ from typing import Final
 
 import psutil
 
-from cluster.testing.chaos.command.orders import ENDING_SIGNALS, RELEASE, Ending, Start, Stop
+from cluster.testing.chaos.command.orders import (
+    ENDING_SIGNALS,
+    GRACE_S,
+    RELEASE,
+    Ending,
+    Start,
+    Stop,
+)
 from node.system import cluster_time
 from node.system.family import Family
 from node.system.machine import raise_descriptor_limit
@@ -35,8 +42,6 @@ from node.system.orphans import (
 )
 from node.system.processes import Process
 
-GRACE_S: Final = 5.0
-"""From Ctrl-C or the time limit until SIGKILL."""
 _LINGER_S: Final = 0.5
 """A child such as `tee` may need a moment after the command has ended."""
 _TICK_S: Final = 0.05
@@ -51,6 +56,7 @@ class _Keeper:
         self._family = Family(os.getpid(), psutil.pids())
         self._guard = GroupGuard()  # in case the keeper is killed too
         self._kill_at: float | None = None
+        self._grace_s = GRACE_S
 
     def serve(self, run_dir: Path) -> None:
         """Follow orders until `RELEASE`. Raises EOFError or OSError if raftdeck has died."""
@@ -58,8 +64,9 @@ class _Keeper:
             while (order := self._channel.recv()) != RELEASE:
                 if isinstance(order, Start):
                     cluster_time.follow(run_dir)
-                    self._channel.send(self._run(order))
-                    self._channel.send(self._end_the_rest())
+                    self._grace_s = order.grace_s
+                    self._channel.send(ending := self._run(order))
+                    self._channel.send(self._end_the_rest(ending))
                     self._kill_at = None
         finally:
             self._kill()
@@ -83,7 +90,7 @@ class _Keeper:
             self._guard_family(order.group)
             self._listen(min(_TICK_S, _TICK_S_MIN + (time.monotonic() - began) / 10))
         child.returncode = code
-        return Ending(cluster_time.unix_s(), code, problem)
+        return Ending(cluster_time.unix_s(), code, problem, is_late=bool(problem))
 
     def _guard_family(self, shared_group: int) -> None:
         """On a terminal, the command shares its group with raftdeck's caller, so each process is guarded singly."""
@@ -91,8 +98,10 @@ class _Keeper:
         pids = self._family.attached() if shared_group else set()
         self._guard.guard(groups, pids)
 
-    def _end_the_rest(self) -> list[str]:
-        self._kill_at = self._kill_at or time.monotonic() + _LINGER_S
+    def _end_the_rest(self, ending: Ending) -> list[str]:
+        # SIGTERM ends a wrapper script at once, while the program behind it shuts down.
+        linger_s = self._grace_s if ending.code == -signal.SIGTERM else _LINGER_S
+        self._kill_at = self._kill_at or time.monotonic() + linger_s
         while self._family.attached() and time.monotonic() < self._kill_at:
             self._listen(_TICK_S)
             reap_children()
@@ -108,7 +117,7 @@ class _Keeper:
             self._stop(self._channel.recv())
 
     def _stop(self, order: Stop) -> None:
-        self._kill_at = time.monotonic() + (GRACE_S if self._kill_at is None else 0)
+        self._kill_at = time.monotonic() + (self._grace_s if self._kill_at is None else 0)
         if order.signal:
             for pid in self._family.attached():
                 with contextlib.suppress(ProcessLookupError, PermissionError):

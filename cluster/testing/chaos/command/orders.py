@@ -4,6 +4,8 @@ import signal
 from typing import Final, NamedTuple
 
 ENDING_SIGNALS: Final = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+GRACE_S: Final = 5.0
+"""From Ctrl-C or the time limit until SIGKILL."""
 RELEASE: Final = "release"
 """The report is written, so the keeper ends and leaves the run's directory alone."""
 
@@ -15,6 +17,7 @@ class Start(NamedTuple):
     environment: dict[str, str]
     group: int
     limit_s: float
+    grace_s: float = GRACE_S
 
 
 class Stop(NamedTuple):
@@ -29,3 +32,5 @@ class Ending(NamedTuple):
     unix_s: float
     code: int | None = None
     problem: str = ""
+    is_late: bool = False
+    """Whether it was ended at its time limit."""

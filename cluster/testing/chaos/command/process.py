@@ -32,7 +32,9 @@ _CENSUS_S: Final = 0.5
 class CommandProcess(Closing):
     """Runs commands, one at a time. If raftdeck dies before `close`, the keeper removes `directory`."""
 
-    def __init__(self, directory: Path, run_dir: Path, streams: Streams) -> None:
+    def __init__(
+        self, directory: Path, run_dir: Path, streams: Streams, *, stdin: int | None = None
+    ) -> None:
         self.ending: Ending | None = None
         self.killed: list[str] = []
         """The names of the processes that the command left behind."""
@@ -45,6 +47,7 @@ class CommandProcess(Closing):
             arguments = [str(far.fileno()), str(directory), str(run_dir)]
             self._keeper = subprocess.Popen(
                 [sys.executable, "-P", "-m", f"{__package__}.keeper", *arguments],
+                stdin=stdin,
                 stdout=streams.stdout,
                 stderr=streams.stderr,
                 env=module_environment(),
@@ -53,22 +56,35 @@ class CommandProcess(Closing):
             )
         self._family, self._census_at = Family(self._keeper.pid, strangers), 0.0
 
+    @property
+    def keeper_pid(self) -> int:
+        """The ancestor of all processes of a command."""
+        return self._keeper.pid
+
     @contextlib.contextmanager
     def running(
         self, command: Sequence[str], environment: Mapping[str, str], limit_s: float
     ) -> Iterator[None]:
         """Start the command. After the block, none of its processes is left. For the main thread."""
-        self.ending = None
         group = 0 if _foreground_group() is None else os.getpgrp()
         with contextlib.ExitStack() as handlers, _terminal_restored():
             for number in ENDING_SIGNALS:
                 if signal.getsignal(number) is not signal.SIG_IGN:  # as under `nohup`
                     handlers.callback(signal.signal, number, signal.signal(number, self._pass_on))
-            self._send(Start(list(command), dict(environment), group, limit_s))
+            self.start(Start(list(command), dict(environment), group, limit_s))
             try:
                 yield
             finally:
-                self._end()
+                self.finish()
+
+    def start(self, order: Start) -> None:
+        """Start a command, without passing signals on to it. Call `finish` before the next one."""
+        self.ending = None
+        self._send(order)
+
+    def stop(self, number: int) -> None:
+        """Send a signal to the command's processes, and kill them after its grace period. A second call kills at once."""
+        self._send(Stop(number))
 
     def wait(self, timeout_s: float) -> Ending | None:
         """Return how the command has ended; None if it still runs after this time."""
@@ -91,9 +107,10 @@ class CommandProcess(Closing):
         self._channel.close()
         self._keeper.wait()
 
-    def _end(self) -> None:
+    def finish(self) -> None:
+        """End the command if it still runs, and wait until none of its processes is left."""
         if self.ending is None:
-            self._send(Stop(signal.SIGTERM))
+            self.stop(signal.SIGTERM)
         while self.ending is None:
             self.wait(_CENSUS_S)
         try:
@@ -104,7 +121,7 @@ class CommandProcess(Closing):
     def _pass_on(self, number: int, _: object) -> None:
         self.is_interrupted = True
         has_got_it = number == signal.SIGINT and _foreground_group() == os.getpgrp()
-        self._send(Stop(0 if has_got_it else number))
+        self.stop(0 if has_got_it else number)
 
     def _send(self, order: object) -> None:
         with contextlib.suppress(OSError):  # `wait` reports a dead keeper

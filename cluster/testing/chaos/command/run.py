@@ -124,6 +124,13 @@ def environment_of(cluster: LocalCluster, seed: int) -> dict[str, str]:
     return {**os.environ, **own}
 
 
+def command_of(cluster: LocalCluster, words: Sequence[str]) -> Sequence[str]:
+    """Return the command line that runs a user's command where it can reach the nodes."""
+    return (
+        command_inside(cluster.run_dir, CLIENTS, words) if cluster.spec.kind.has_switch else words
+    )
+
+
 def keep_output(evidence: Evidence, transcript: Transcript) -> None:
     """Put the lines of a command into its record."""
     assert evidence.client is not None
@@ -140,9 +147,7 @@ class _Execution:
         self._evidence = player.evidence
         self._record = self._evidence.client = CommandRecord(masked(plan.command))
         self._first_client = FirstClient(cluster.run_dir)
-        self._command: Sequence[str] = plan.command
-        if cluster.spec.kind.has_switch:
-            self._command = command_inside(cluster.run_dir, CLIENTS, plan.command)
+        self._command = command_of(cluster, plan.command)
         self._addresses = _addresses_of(cluster)
         self._environment = environment_of(cluster, self._evidence.seed)
 

@@ -26,8 +26,15 @@ _Line = tuple[int, float, bytes]
 class Transcript:
     """For any thread."""
 
-    def __init__(self, file: BinaryIO, clock: Callable[[], float] = cluster_time.unix_s) -> None:
-        """`file` has no buffer."""
+    def __init__(
+        self,
+        file: BinaryIO,
+        clock: Callable[[], float] = cluster_time.unix_s,
+        *,
+        name: str = OUTPUT,
+    ) -> None:
+        """`file` has no buffer, and this `name`."""
+        self._name = name
         self.problem = ""
         """Why the file is incomplete."""
         self._file, self._clock = file, clock
@@ -57,13 +64,16 @@ class Transcript:
 
     def lines(self) -> Iterator[tuple[float, str]]:
         """Yield the Unix time and the text of each line that was kept, and of a remark for each gap."""
+        with self._lock:
+            kept = sorted({*self._kept, *self._last})
+            unfinished = sorted(self._unfinished.values())
         expected = 0
-        for number, unix_s, line in sorted({*self._kept, *self._last}):
+        for number, unix_s, line in kept:
             if number > expected:
-                yield unix_s, f"[lines left out: {number - expected:,}; see {OUTPUT}]"
+                yield unix_s, f"[lines left out: {number - expected:,}; see {self._name}]"
             yield unix_s, _text(line)
             expected = number + 1
-        for unix_s, line in sorted(self._unfinished.values()):
+        for unix_s, line in unfinished:
             yield unix_s, _text(line)
 
     def _store(self, chunk: bytes) -> None:
@@ -73,9 +83,9 @@ class Transcript:
             room = FILE_BYTES_MAX - self._file.tell()
             self._file.write(chunk[:room])
             if len(chunk) > room:
-                self.problem = f"{OUTPUT} has only the first {FILE_BYTES_MAX >> 20} MiB"
+                self.problem = f"{self._name} has only the first {FILE_BYTES_MAX >> 20} MiB"
         except OSError as error:
-            self.problem = f"{OUTPUT} is incomplete: {error.strerror}"
+            self.problem = f"{self._name} is incomplete: {error.strerror}"
 
 
 def _shortened(line: bytes) -> bytes:
