@@ -6,6 +6,7 @@ evidence.json    the scenario, the states of the nodes over time, events, messag
 scenario.toml    the scenario as it ran
 repro.sh         runs the scenario or the test again
 output.log       what the command of `raftdeck run` printed
+copy-N.log       what a copy of the user's service printed
 logs/            the output of the nodes
 failure-N/       a directory that failed the check of `raftdeck crash-test`, with check.sh to repeat it
 data/            the cluster's data and recording; only if the run did not pass
@@ -39,6 +40,7 @@ from cluster.emulator.status.hardware import described
 from cluster.emulator.status.messages import GAP, MessageRecord, merged
 from cluster.emulator.status.symbols import are_roles_inferred, standings, without_guesses
 from cluster.testing.chaos.evidence.attempts import Attempt
+from cluster.testing.chaos.evidence.copies import CopyRecord
 from cluster.testing.chaos.evidence.crash import CrashRecord
 from cluster.testing.chaos.evidence.exploration import ExplorationRecord
 from cluster.testing.chaos.evidence.stored_findings import stored_finding, told_rules
@@ -240,6 +242,8 @@ class Evidence:
     request_cuts: list[float] = field(default_factory=list, kw_only=True)
     """When that record was full. It goes on only where a block of `explore` begins."""
     exploration: ExplorationRecord | None = field(default=None, kw_only=True)
+    copies: list[CopyRecord] = field(default_factory=list, kw_only=True)
+    """Those of the user's services."""
     repeat: str = field(default="", kw_only=True)
     """The line of the shell that repeats a test of pytest or of `raftdeck run`."""
     repeat_in: str = field(default="", kw_only=True)

@@ -26,6 +26,7 @@ from cluster.emulator.status.faults import without_duration
 from cluster.emulator.status.figures import new_values
 from cluster.emulator.status.knobs import TUNED
 from cluster.emulator.status.symbols import INFERRED
+from cluster.testing.chaos.evidence.copies import CopyRecord
 from cluster.testing.chaos.evidence.exposure import nemesis_of
 from cluster.testing.chaos.evidence.record import CommandRecord
 from cluster.testing.chaos.judge.blame import WARNED
@@ -73,7 +74,10 @@ class Charts:
     ) -> Drawing:
         """Draw the faults, the terms, the nodes, the requests, and what went wrong. `failure` crosses all tracks."""
         shapes, top = fault_lanes(self.setting)
-        if self._evidence.client:
+        for copy in self._evidence.copies:
+            shapes += self._copy(copy, top)
+            top += 1.4
+        if self._evidence.client and not self._evidence.copies:
             shapes += self._command(self._evidence.client, top)
             top += 2.4
         if self._changes:
@@ -203,6 +207,15 @@ class Charts:
         for place, lines in groupby(client.output, key=lambda line: int(line[0] / step_s)):
             text = "\n".join([line for _, line in lines][:_TOOLTIP_LINES])
             yield self._axis.bar(place * step_s, (place + 1) * step_s, lane + 1, "first", text)
+
+    def _copy(self, copy: CopyRecord, lane: float) -> Iterator[Element]:
+        """Draw a bar for each incarnation of a service's copy."""
+        yield label(f"copy {copy.number}", lane)
+        for place, incarnation in enumerate(copy.incarnations):
+            span = incarnation.began_s, incarnation.ended_s or self._seconds, lane
+            text = f"start {place + 1}: {incarnation.ending}"
+            yield self._axis.bar(*span, "odd" if place % 2 else "even", text)
+            yield from self._axis.caption(*span, text)
 
     def _warnings(self, node: int, lane: float) -> Iterator[Element]:
         """Draw a mark wherever a server wrote a new warning. Those after the workload share the last one."""

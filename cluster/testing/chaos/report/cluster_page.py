@@ -10,6 +10,7 @@ from cluster.common.text.plain import printable
 from cluster.emulator.faults.table import ACTIONS_BY_NAME, Group
 from cluster.emulator.status.catch_up import outcome_text, phases_text
 from cluster.emulator.status.faults import without_duration
+from cluster.testing.chaos.evidence.copies import CopyRecord
 from cluster.testing.chaos.evidence.record import EVIDENCE, SIMULATED, Evidence
 from cluster.testing.chaos.report.by_kind import reporter_of
 from cluster.testing.chaos.report.charts import BANDS_MAX, Charts
@@ -26,7 +27,7 @@ from cluster.testing.chaos.report.episodes import (
     Episode,
 )
 from cluster.testing.chaos.report.judged import JudgedResult
-from cluster.testing.chaos.report.page import CheckRow, Page
+from cluster.testing.chaos.report.page import CheckRow, CopyRow, Page
 from cluster.testing.chaos.report.requests import request_figures, request_table
 from cluster.testing.check.anomalies import explanation
 from cluster.testing.check.finding import Topic, Verdict
@@ -92,6 +93,7 @@ def cluster_page(result: JudgedResult, notes: Sequence[str]) -> Page:
         failed_when=charts.setting.when(*span) if span else "",
         later=later_note(result.history, charts.setting),
         transcript=_transcript(result),
+        copies=[_copy_row(copy, evidence) for copy in evidence.copies],
         requests=request_table(evidence, span[1] if span else math.inf),
         explanations=[shown for shown in of_cluster if shown.anomalies or shown.summary],
         window=failing,
@@ -255,6 +257,8 @@ def _transcript(result: JudgedResult) -> list[tuple[float, str, str]]:
     evidence, at = result.evidence, result.evidence.at
     if (client := evidence.client) is None:
         return []
+    if evidence.copies:  # they have rows of their own, so this is from the setup and the check
+        return [(at_s, "", text) for at_s, text in client.output]
     rows = [(min(at_s, client.ended_s), "", text) for at_s, text in client.output]
     for fault in evidence.faults.values():
         group, text = ACTIONS_BY_NAME[fault.action].group, without_duration(fault.text)
@@ -273,6 +277,21 @@ def _transcript(result: JudgedResult) -> list[tuple[float, str, str]]:
         rows.append((client.connected_s, "odd", "the command has connected"))
     rows.append((client.ended_s, "odd", "the command has ended"))
     return sorted((row for row in rows if row[0] <= client.ended_s), key=lambda row: row[0])
+
+
+def _copy_row(copy: CopyRecord, evidence: Evidence) -> CopyRow:
+    """Return the output of a service's copy, with its starts, its ends and its faults between the lines."""
+    rows = [(at_s, "", text) for at_s, text in copy.output]
+    for incarnation in copy.incarnations:
+        rows.append((incarnation.began_s, "odd", "it starts"))
+        if incarnation.ended_s is not None:
+            rows.append((incarnation.ended_s, "odd", f"it {incarnation.ending}"))
+    for request in evidence.requests or ():
+        if request.copy == copy.number and (fault := evidence.faults.get(request.fault)):
+            text = f"{request.title}: {without_duration(fault.text)}"
+            rows.append((request.began_s, "client", printable(text)))
+    rows.sort(key=lambda row: row[0])
+    return CopyRow(copy.number, printable(shlex.join(copy.words)), rows)
 
 
 def _tables(result: JudgedResult) -> dict[str, Sequence[Sequence[str]]]:

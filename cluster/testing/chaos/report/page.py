@@ -31,6 +31,15 @@ class CheckRow(NamedTuple):
         return cls(finding.verdict, finding.judge, "\n".join([reason, *lines]))
 
 
+class CopyRow(NamedTuple):
+    """One copy of the user's service."""
+
+    number: int
+    command: str
+    transcript: Sequence[tuple[float, str, str]]
+    """As `Page.transcript`."""
+
+
 @dataclass(frozen=True, kw_only=True)
 class Page:
     """The sections of the page. Every test has the first six fields, and an empty section is not shown."""
@@ -59,6 +68,7 @@ class Page:
     """Explains the operations that are drawn behind the time axis."""
     transcript: Sequence[tuple[float, str, str]] = ()
     """The time, CSS class and text of each line that the user's command has printed."""
+    copies: Sequence[CopyRow] = ()
     requests: RequestTable | None = None
     explanations: Sequence[Explanation] = ()
     window: Window | None = None

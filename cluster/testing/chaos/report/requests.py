@@ -4,7 +4,15 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
-from cluster.common.files.requests import CANCELLED, HELD, LOST, RESET, Request
+from cluster.common.files.requests import (
+    CANCELLED,
+    HELD,
+    KILLED_AFTER,
+    KILLED_BEFORE,
+    LOST,
+    RESET,
+    Request,
+)
 from cluster.common.html.axis import LANE, label
 from cluster.common.html.page import Element, element
 from cluster.common.text.plain import printable
@@ -19,6 +27,7 @@ _ALIKE_MAX: Final = 3
 """In a table that must leave requests out, so that polls and heartbeats do not displace the others."""
 _TOOLTIP_LINES: Final = 5
 """With `timeline.COLUMNS`, the track of a node takes about 100 kB."""
+_UNANSWERED: Final = CANCELLED, HELD, KILLED_AFTER, KILLED_BEFORE, LOST, RESET
 _COUNTED: Final = {
     Status.OK: "requests ok",
     Status.FAIL: "requests failed",
@@ -107,7 +116,7 @@ def _column(
 
 
 def _status(request: Request) -> Status:
-    is_silent = request.ended_s is None or request.outcome in (CANCELLED, HELD, LOST, RESET)
+    is_silent = request.ended_s is None or request.outcome in _UNANSWERED
     if is_silent or "timed out" in request.outcome.lower().replace("_", " "):
         return Status.INFO
     return Status.OK if request.is_ok else Status.FAIL
@@ -120,5 +129,8 @@ def _row(evidence: Evidence, request: Request) -> RequestRow:
     if fault := evidence.faults.get(request.fault):
         outcome += f" ({without_duration(fault.text)})"
     when, node = f"{request.began_s:.3f} s", evidence.names(request.node)
-    cells = when, node, str(request.connection), request.title, took, outcome
+    connection = (
+        f"{request.connection} of copy {request.copy}" if request.copy else str(request.connection)
+    )
+    cells = when, node, connection, request.title, took, outcome
     return RequestRow(*map(printable, cells))
