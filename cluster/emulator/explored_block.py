@@ -1,6 +1,6 @@
-"""What `LocalCluster.explore` takes and returns. `cluster.testing.explore` does the work."""
+"""What `LocalCluster.explore` and `service` take and return. `cluster.testing` does the work."""
 
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from types import TracebackType
@@ -18,10 +18,12 @@ class BlockSettings:
 
 
 type Explorer = Callable[[BlockSettings], AbstractContextManager[None]]
+type ServiceStarter = Callable[[Sequence[str], int], AbstractContextManager[None]]
+"""Takes the words of a command, and the number of its copies."""
 
 
 class ExploredBlock:
-    """Makes the context manager of `LocalCluster.explore` usable with both `with` and `async with`.
+    """Makes the context manager of `LocalCluster.explore` or `service` usable with both `with` and `async with`.
 
     Entering and leaving it block, so `async with` does both in a thread, and the event loop keeps running.
     """

@@ -24,7 +24,7 @@ import shlex
 import signal
 import sys
 import time
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from random import Random
@@ -32,7 +32,13 @@ from typing import TYPE_CHECKING, Any, Final, Literal, Self, Unpack
 
 import msgspec
 
-from cluster.common.arguments import check_finished, check_has, check_seconds, check_type
+from cluster.common.arguments import (
+    check_finished,
+    check_has,
+    check_integer,
+    check_seconds,
+    check_type,
+)
 from cluster.common.exits import (
     CommandError,
     InconclusiveError,
@@ -64,7 +70,7 @@ from cluster.common.files.sizes import LOAD_S_MAX, load_allowance_s, reading_all
 from cluster.common.late import LateModule
 from cluster.common.names import NUMBERED, NodeNames
 from cluster.emulator import status
-from cluster.emulator.explored_block import BlockSettings, ExploredBlock, Explorer
+from cluster.emulator.explored_block import BlockSettings, ExploredBlock, Explorer, ServiceStarter
 from cluster.emulator.faults.result import ActionResult
 from cluster.emulator.faults.typed_verbs import (
     ClientVerbs,
@@ -227,6 +233,8 @@ class LocalCluster:
         """If it is set, it gives a seed to every verb that has none."""
         self._explorer: Explorer | None = None
         """See `set_explorer`."""
+        self._service_starter: ServiceStarter | None = None
+        """See `set_service_starter`."""
         self._observes_clients = False
         """See `observe_clients`."""
         self.node = NodeVerbs("node", self.act)
@@ -554,6 +562,29 @@ class LocalCluster:
         settings = BlockSettings(without, time_limit_s, keep_going, next(names, "cluster"))
         return ExploredBlock(self._explorer(settings))
 
+    def service(
+        self, command: str | Sequence[str | os.PathLike[str]], *, copies: int = 1
+    ) -> ExploredBlock:
+        """Run a program during a `with` block, and start it again whenever it exits (docs/how-to/explore-a-service.md).
+
+        `command` is a list of words, or a line of the shell. Its environment has the variables of `raftdeck run`, and
+        the number of each copy in RAFTDECK_COPY. Meanwhile, faults of clients hit only the service. When the block
+        ends, the service gets a last chance to act, and then SIGTERM. Raises `OperationFailedError` if it keeps crashing.
+        """
+        check_type(
+            "command", command, str | list | tuple, "a list of words, or a line of the shell"
+        )
+        check_integer("copies", copies)
+        if self._service_starter is None:
+            raise UsageError(
+                "a service needs a cluster from the pytest fixture `raftdeck`, or from a Deck;"
+                " for a command, use: raftdeck run --explore --until"
+            )
+        words = (
+            ["sh", "-c", command] if isinstance(command, str) else [os.fspath(x) for x in command]
+        )
+        return ExploredBlock(self._service_starter(words, copies))
+
     def end_fault(self, number: int) -> str:
         """End only the fault with this `ActionResult.fault`, and return the evidence of its effect. Raises `CommandError`."""
         return self._control.request(protocol.EndFault(number), ACT_TIMEOUT_S)
@@ -808,6 +839,11 @@ def observe_clients(cluster: LocalCluster, *, is_on: bool) -> None:
 def set_explorer(cluster: LocalCluster, explorer: Explorer) -> None:
     """Enable `cluster.explore`, which passes its settings to `explorer`. The pytest fixture calls this."""
     cluster._explorer = explorer
+
+
+def set_service_starter(cluster: LocalCluster, starter: ServiceStarter) -> None:
+    """Enable `cluster.service`. A `Deck` calls this."""
+    cluster._service_starter = starter
 
 
 def run_gateway_task(cluster: LocalCluster, task: protocol.GatewayTask) -> None:

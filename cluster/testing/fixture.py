@@ -22,7 +22,7 @@ from cluster.common.text.plain import printable
 from cluster.emulator.kind.protocol import OF_HARDWARE
 from cluster.emulator.knobs.hardware import setting_warnings
 from cluster.emulator.knobs.timers import timer_warning, timers_of
-from cluster.emulator.local import LocalCluster, set_explorer
+from cluster.emulator.local import LocalCluster, set_explorer, set_service_starter
 from cluster.emulator.spec import ClusterSpec
 from cluster.emulator.supervisor.children.processes import NodeProgram
 from cluster.external.tracer.outcomes import Model
@@ -53,6 +53,7 @@ from cluster.testing.crash.run import run_crash_test
 from cluster.testing.explore.exploration import Exploration
 from cluster.testing.kinds.built_in.pool import Borrowed, ClusterPool, can_share
 from cluster.testing.kinds.server.settings import take_server
+from cluster.testing.service.in_test import ServicesOfTest
 from node.config import OWNER
 from node.hardware.notation import texts_of
 from node.system import cluster_time, forks
@@ -167,8 +168,8 @@ class Deck:
                 cluster.seeds = random.Random(self.seed)
                 run = Run(cluster, evidence, directory)
             try:
-                with run, _noting_failure(evidence):
-                    self._prepare(cluster, run, has_workload=workload is not None)
+                with run, _noting_failure(evidence), ServicesOfTest(cluster, run) as services:
+                    self._prepare(cluster, run, services, has_workload=workload is not None)
                     with run.observing():
                         yield cluster
                     run.finish(checks_data=not self._is_repeating)
@@ -251,10 +252,13 @@ class Deck:
             result = run_crash_test(plan, self.seed, Path(expand_home(self.out)))
         return self._demand(result)
 
-    def _prepare(self, cluster: LocalCluster, run: Run, *, has_workload: bool) -> None:
+    def _prepare(
+        self, cluster: LocalCluster, run: Run, services: ServicesOfTest, *, has_workload: bool
+    ) -> None:
         run.evidence.repeat_in, run.evidence.repeat = self._repeat
+        set_service_starter(cluster, services.block)
         if self._exploration is not None:
-            set_explorer(cluster, partial(self._exploration.block, cluster, run))
+            set_explorer(cluster, partial(self._exploration.block, cluster, run, services.runner))
         if has_workload:
             run.start_workload().await_writes()
 

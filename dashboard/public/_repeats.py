@@ -11,8 +11,6 @@ pass, fail or unknown. Its block is the `with` block of `explore` in the test.
 import contextlib
 import gc
 import inspect
-import signal
-import threading
 from collections.abc import Callable, Iterator
 from typing import Any, NamedTuple
 
@@ -23,6 +21,8 @@ from cluster.common.text.masking import masked_line
 from cluster.testing.check.finding import Verdict
 from cluster.testing.explore.exploration import Exploration
 from cluster.testing.fixture import cause_of
+from cluster.testing.service.interruption import INTERRUPTER
+from wal.common.system.clock import monotonic
 
 
 class _Failure(NamedTuple):
@@ -240,38 +240,18 @@ def _set_up(item: Any) -> None:
 
 @contextlib.contextmanager
 def failing_if_hung(exploration: Exploration) -> Iterator[None]:
-    """Fail the test if the block takes longer than the exploration's `hang_s`.
-
-    A thread sends SIGUSR2, because pytest-timeout uses SIGALRM. It repeats the signal, because the test may catch
-    the error or hang again in its cleanup.
-    """
+    """Fail the test if the block takes longer than the exploration's `hang_s`."""
     seconds = exploration.hang_s
-    # Only the main thread may set a signal handler.
-    if seconds is None or threading.current_thread() is not threading.main_thread():
+    if seconds is None:
         yield
         return
-    is_over = threading.Event()
-    main_thread_id = threading.get_ident()
+    deadline = monotonic() + seconds
 
-    def fail(*_: object) -> None:
-        """Handle the signal: raise the failure in the test's thread."""
-        __tracebackhide__ = True
-        if exploration.has_begun and not is_over.is_set():
-            pytest.fail(f"the test hangs: it has not ended within {seconds:.0f} s")
+    def hang() -> BaseException | None:
+        """Return the failure, once it is due."""
+        if not exploration.has_begun or monotonic() < deadline:
+            return None
+        return pytest.fail.Exception(f"the test hangs: it has not ended within {seconds:.0f} s")
 
-    def watch() -> None:
-        """Signal the test's thread after the time limit, and then repeatedly until the block ends."""
-        pause_s = seconds
-        while not is_over.wait(pause_s):
-            signal.pthread_kill(main_thread_id, signal.SIGUSR2)
-            pause_s = seconds / 3
-
-    previous_handler = signal.signal(signal.SIGUSR2, fail)
-    thread = threading.Thread(target=watch, name="raftdeck-hangs", daemon=True)
-    thread.start()
-    try:
+    with INTERRUPTER.enabled(), INTERRUPTER.watching(hang, repeat_s=seconds / 3):
         yield
-    finally:
-        is_over.set()
-        thread.join()
-        signal.signal(signal.SIGUSR2, previous_handler)

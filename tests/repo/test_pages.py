@@ -26,6 +26,7 @@ pytestmark = pytest.mark.process
 MARKS = {
     "test-your-program.md": [pytest.mark.long(30, core=True)],  # it finds a planted bug
     "explore.md": [pytest.mark.long(30), pytest.mark.needs("etcdctl")],
+    "explore-a-service.md": [pytest.mark.long(100), pytest.mark.needs("etcdctl")],
     "engines.md": [pytest.mark.long(300)],
     "kubernetes.md": [pytest.mark.long(100), pytest.mark.needs("kube-apiserver")],
     "benchmarks.md": [pytest.mark.long(1000), pytest.mark.alone],

@@ -1,5 +1,6 @@
 """One run of the test, as far as the exploration must remember it."""
 
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from enum import Enum
 from pathlib import Path
@@ -19,6 +20,7 @@ class Effect(Enum):
     NOTHING_TO_HIT = "it found nothing to hit"
     TOO_EARLY = "that request came before the block"
     MISSED = "that request did not come, or did not succeed"
+    GIVEN_UP = "its client gave up the request while it was held"
     NOT_INJECTED = "raftdeck could not inject it"
 
 
@@ -44,7 +46,16 @@ class Attempt:
     """Whether the client waited for a lost reply until the connection was reset."""
     failure: str | None = None
     """The cause, if it has failed. Equal causes have equal texts."""
+    shortcuts: Sequence[str] = ()
+    """What raftdeck has done besides the fault, in sentences."""
     doubts: list[str] = field(default_factory=list)
+    is_hopeless: bool = False
+    """Whether its doubt makes further runs pointless."""
+
+    @property
+    def has_service(self) -> bool:
+        """Whether its block has run a service."""
+        return self.observed is not None and self.observed.copies > 0
 
     @property
     def is_disturbed(self) -> bool:

@@ -5,8 +5,9 @@ from collections.abc import Iterator
 from typing import Final
 
 from cluster.common.exits import CommandError
-from cluster.common.files.requests import LOST, Request, RequestRecord
-from cluster.emulator.faults.table import ACTIONS
+from cluster.common.files.requests import CANCELLED, LOST, Request, RequestRecord
+from cluster.emulator.faults.apis import api_of
+from cluster.emulator.faults.table import EVENT_ACTIONS
 from cluster.emulator.local import LocalCluster, run_gateway_task
 from cluster.emulator.status.faults import COMPACTED_AT, FaultTruth
 from cluster.testing.chaos.evidence.exploration import ExplorationRecord
@@ -14,8 +15,10 @@ from cluster.testing.chaos.play.inspector import RECOVERY_S
 from cluster.testing.chaos.play.run import Run
 from cluster.testing.chaos.scenario.commands import Fault
 from cluster.testing.explore.attempt import NO_FAULT, Attempt, Effect
+from cluster.testing.explore.idle_loop import of_service
 from cluster.testing.explore.outcomes import SILENCE_MS
 from cluster.testing.explore.plan import Observed, Trial
+from cluster.testing.service.runner import Outline
 
 _IN_THE_BACKGROUND: Final = (
     "FindCoordinator",
@@ -33,7 +36,7 @@ _MOVES: Final = "client-move-leader", "client-move-coordinator"
 
 @contextlib.contextmanager
 def explored_block(
-    cluster: LocalCluster, run: Run, attempt: Attempt, *, is_given: bool
+    cluster: LocalCluster, run: Run, attempt: Attempt, services: Outline, *, is_given: bool
 ) -> Iterator[None]:
     """Run the block. `is_given` tells that the user has named the fault, and must see why it cannot be injected."""
     __tracebackhide__ = True
@@ -57,7 +60,8 @@ def explored_block(
         run.evidence.exploration = ExplorationRecord(block_s)
         if fault is not None:
             fault.settle()
-        attempt.observed = _observed(record, block_s, cluster.spec.nodes)
+        attempt.observed = _observed(record, block_s, cluster.spec.nodes, services)
+        attempt.shortcuts = services.shortcuts
         attempt.is_cut = any(began_s < at_s < block_s[1] for at_s in record.cuts)
         if fault is not None:
             attempt.fault, attempt.effect = fault.number, fault.effect(attempt.observed)
@@ -75,6 +79,7 @@ class _Injection:
         self.number = NO_FAULT
         self._own: FaultTruth | None = None
         self._event: FaultTruth | None = None
+        self._event_action = _event_action(trial.command)
 
     def inject(self) -> None:
         """Begin the fault. An error is raftdeck's, and must not fail the user's test."""
@@ -104,9 +109,8 @@ class _Injection:
 
     def _look(self) -> None:
         faults = [one for one in self._cluster.faults() if one.number >= self.number]
-        action = _event_action(self._trial.command)
         self._own = next((one for one in faults if one.number == self.number), None)
-        self._event = next((one for one in faults if one.action == action), None)
+        self._event = next((one for one in faults if one.action == self._event_action), None)
 
     def effect(self, observed: Observed) -> Effect:
         """Tell what has become of it, after `settle`."""
@@ -114,8 +118,12 @@ class _Injection:
             return Effect.NOT_INJECTED
         if self.is_of_requests and not self._own.strikes:
             return Effect.TOO_EARLY if self._came_early(observed) else Effect.MISSED
-        if self._event is None and _event_action(self._trial.command):
+        if self._event is None and self._event_action:
             return Effect.NOT_INJECTED
+        if observed.copies and self._trial.command.verb.word == "pause":
+            return Effect.STRUCK  # the copy has stood still, even if it had no lease
+        if self._trial.command.verb.word == "race":
+            return _effect_of_race(observed, self.number)
         last, command = self._event or self._own, self._trial.command
         is_compaction = "compact" in (command.verb.word, command.options.get("event"))
         if is_compaction and COMPACTED_AT not in last.proof:
@@ -126,15 +134,25 @@ class _Injection:
         """A client that was made before the block sends some requests in the background, before the block or in it."""
         method = self._trial.command.options["requests"]
         count = sum(one.method == method for one in observed.earlier or ())
-        return method in _IN_THE_BACKGROUND and count > self._trial.earlier
+        is_early = method in _IN_THE_BACKGROUND and count > self._trial.earlier
+        return is_early and not observed.copies
+
+
+def _effect_of_race(observed: Observed, fault: int) -> Effect:
+    if any(one.fault == fault and one.outcome == CANCELLED for one in observed.block):
+        return Effect.GIVEN_UP
+    has_rival = len({one.copy for one in observed.block}) > 1
+    return Effect.STRUCK if has_rival else Effect.NOTHING_TO_HIT
 
 
 def _event_action(command: Fault) -> str:
     """Return the name of the further fault that a command begins; empty if none."""
-    event = "expire-lease" if command.verb.word == "pause" else command.options.get("event")
+    event = command.options.get("event")
+    if command.verb.word == "pause":
+        event = "expire-lease" if api_of(str(command.options["requests"])) == "etcd" else "evict"
     if event == "compact" and "Watch" in str(command.options["requests"]).split(","):
         return ""  # the fault itself compacts
-    return next((x.name for x in ACTIONS if x.word == event), "")
+    return EVENT_ACTIONS[str(event)].name if event else ""
 
 
 def _await_recovery(cluster: LocalCluster, fault: FaultTruth) -> None:
@@ -149,12 +167,18 @@ def _await_recovery(cluster: LocalCluster, fault: FaultTruth) -> None:
         run_gateway_task(cluster, "update")  # or the next read fails with "leader changed"
 
 
-def _observed(record: RequestRecord, block_s: tuple[float, float], nodes: int) -> Observed:
+def _observed(
+    record: RequestRecord, block_s: tuple[float, float], nodes: int, services: Outline
+) -> Observed:
     requests, (began_s, ended_s) = record.read(), block_s
     earlier = [x for x in requests if x.began_s < began_s and not x.fault]
     block = [x for x in requests if x.began_s <= ended_s and (x.began_s >= began_s or x.fault)]
     has_gap = any(at_s <= began_s for at_s in record.cuts)
-    return Observed(None if has_gap else earlier, block, block_s, nodes)
+    if services.copies:
+        block = of_service(block, services.idle)
+    return Observed(
+        None if has_gap else earlier, block, block_s, nodes, services.copies, services.idle
+    )
 
 
 def _outlasts_silence(observed: Observed, fault: int) -> bool:

@@ -35,17 +35,26 @@ from cluster.testing.explore.outcomes import FAULTS
 from cluster.testing.explore.plan import Plan, Trial
 from cluster.testing.explore.schedule import Replay, Search, Upcoming
 from cluster.testing.explore.verdict import Results
+from cluster.testing.service.rest import REACTION_S_MAX
+from cluster.testing.service.runner import ServiceRunner
+from cluster.testing.service.service import Pace
 from wal.common.system.clock import monotonic
 
 HANG_S: Final = 90.0
 """A run hangs after this time plus five times its usual one. A lost reply may keep a client waiting for 65 s."""
 _METADATA_AGE_S: Final = 300.0
 """By default, Kafka's clients refresh their metadata this often. Some learn only then that a leader has moved."""
+_FIRST_RUN_S_MIN: Final = 60.0
 _PROGRESS_S: Final = 10.0
 REAL_SERVER: Final = (
     "explore cannot run on a real server, because raftdeck sees only its connections, not single requests;"
     " explore raftdeck's own API, and name the faults for the real server (docs/how-to/explore.md)"
 )
+
+
+def first_run_s(time_limit_s: float) -> float:
+    """Return how long a program may work in the first run. An exploration has at least ten runs."""
+    return min(time_limit_s, max(_FIRST_RUN_S_MIN, time_limit_s / 10))
 
 
 def schedule_for(
@@ -116,10 +125,16 @@ class Exploration:
         trials = (one.trial for one in self._attempts if one.fails_under_fault)
         return next((wording.sentence(x.command) for x in trials if x is not None), "")
 
+    def tell(self, text: str) -> None:
+        """Show a line of progress."""
+        self._tell(text)
+
     # --- inside a run -------------------------------------------------------------------
 
     @contextlib.contextmanager
-    def block(self, cluster: LocalCluster, run: Run, settings: BlockSettings) -> Iterator[None]:
+    def block(
+        self, cluster: LocalCluster, run: Run, services: ServiceRunner, settings: BlockSettings
+    ) -> Iterator[None]:
         """Record the requests of the block, and inject this run's fault. The cluster has recovered afterwards."""
         __tracebackhide__ = True
         attempt = self._attempts[-1]
@@ -133,8 +148,23 @@ class Exploration:
             # With `async with`, another thread enters and leaves the block, so it needs its own connection.
             own = stack.enter_context(LocalCluster(cluster.run_dir))
             is_given = isinstance(self._schedule, Replay)
-            stack.enter_context(explored_block(own, run, attempt, is_given=is_given))
+            exploring = services.exploring(
+                self._pace(), expects_service=self._attempts[0].has_service
+            )
+            outline = stack.enter_context(exploring)
+            stack.enter_context(explored_block(own, run, attempt, outline, is_given=is_given))
             yield
+
+    def _pace(self) -> Pace:
+        """The runs without a fault watch the idle service for a while. The others go by what those have seen."""
+        assert self._settings is not None
+        if not self.has_fault:
+            return Pace(linger_s=REACTION_S_MAX, limit_s=first_run_s(self._settings.time_limit_s))
+        plan = self._schedule.plan
+        return Pace(
+            calm_s=plan.calm_s if plan and plan.calm_s else REACTION_S_MAX / 2,
+            hastens_leases="expire-lease" not in self._settings.without,
+        )
 
     def abandon_block(self, error: BaseException) -> None:
         """End a block that the error has not passed through, as when an event loop is interrupted while its task waits."""
@@ -175,6 +205,10 @@ class Exploration:
     def doubt(self, reason: str) -> None:
         """Note that the verdict of the present run is unknown."""
         self._attempts[-1].doubts.append(reason)
+
+    def give_up(self) -> None:
+        """Let no further run follow. The present one must get a `doubt` that says why."""
+        self._attempts[-1].is_hopeless = True
 
     def fail(self, cause: str) -> None:
         """Note that the present run has failed. Only its first cause counts."""

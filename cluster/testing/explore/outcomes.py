@@ -1,4 +1,4 @@
-"""What the real servers can do to a request: one table for etcd, and one for Kafka. Pure.
+"""What can happen at a request: one table for etcd, one for Kafka, and one for the user's service. Pure.
 
 A row is a transient outcome that a client must handle differently from the others. It is a command of the fault table,
 so an ordinary test can inject it too. Its source is the code of etcd 3.6 or Kafka 4.3 that produces it. Errors that need
@@ -12,15 +12,19 @@ from dataclasses import KW_ONLY, dataclass
 from enum import IntEnum
 from typing import Final, NamedTuple
 
-from cluster.common.files.requests import UNANSWERED, WATCH_EVENT, Request
-from cluster.emulator.faults.apis import KAFKA_WRITES, LATE_ERRORS, PROPOSALS, REQUESTS
+from cluster.common.files.requests import UNANSWERED, WATCH_EVENT, WITH_RECORDS, Request
+from cluster.emulator.faults.apis import (
+    HOUSEKEEPING,
+    KAFKA_WRITES,
+    LATE_ERRORS,
+    PROPOSALS,
+    REQUESTS,
+)
 from cluster.emulator.faults.options import Options
 from cluster.testing.explore.usage import Usage
 
 SILENCE_MS: Final = 65_000
 """A client that still waits so long for a lost reply gets a reset. librdkafka's default timeout is 60 s."""
-HOUSEKEEPING: Final = "ApiVersions", "Metadata", "LeaveGroup"
-"""A library sends them on its own, and its program never learns their outcome."""
 
 
 class Cost(IntEnum):
@@ -40,6 +44,8 @@ class Situation(NamedTuple):
     usage: Usage
     """Just before the request."""
     nodes: int
+    copies: int = 0
+    """Of the user's service; 0 without one."""
 
 
 type Condition = Callable[[Situation], bool]
@@ -96,6 +102,35 @@ def _is_serializable_read(x: Situation) -> bool:
 
 def _has_peers(x: Situation) -> bool:
     return x.nodes > 1
+
+
+def _is_service(x: Situation) -> bool:
+    return x.copies > 0
+
+
+def _is_no_service(x: Situation) -> bool:
+    return not x.copies
+
+
+def _has_rivals(x: Situation) -> bool:
+    return x.copies > 1
+
+
+def _is_write(x: Situation) -> bool:
+    return "write" in x.request.access
+
+
+def _has_effect(x: Situation) -> bool:
+    """It stores something, or brings the program records."""
+    return _is_write(x) or x.request.outcome == WITH_RECORDS
+
+
+def _has_no_effect(x: Situation) -> bool:
+    return not _has_effect(x)
+
+
+def _has_no_session(x: Situation) -> bool:
+    return not (x.usage.leases or x.usage.group_members)
 
 
 def _has_lease(x: Situation) -> bool:
@@ -194,10 +229,10 @@ ETCD: Final = (
     Outcome(("expire-lease",), _OF_ETCD, "before", {"event": "expire-lease"}, when=(_has_several_leases,),
             cost=Cost.SLOW, is_for_each_lease=True,
             source=_LESSOR),
-    Outcome(("pause", "expire-lease"), _OF_LOCK_HOLDERS, "pause", {}, when=(_has_lease, _is_answered),
+    Outcome(("pause", "expire-lease"), _OF_LOCK_HOLDERS, "pause", {}, when=(_has_lease, _is_answered, _is_no_service),
             cost=Cost.SLOW, is_for_each_lease=True,
             source=f"{_LESSOR}, also while its holder stands still"),
-    Outcome(("kill",), _OF_ETCD, "before", {"event": "kill"}, cost=Cost.SLOW,
+    Outcome(("kill",), _OF_ETCD, "before", {"event": "kill"}, when=(_is_no_service,), cost=Cost.SLOW,
             source="any process can die"),
     Outcome(("lose-reply",), _CALLS, "lose-reply", {"reset_ms": SILENCE_MS}, when=(_is_answered,), cost=Cost.TIMEOUT,
             source="any connection can fall silent"),
@@ -319,7 +354,7 @@ KAFKA: Final = (
             source="GroupMetadataManager.prepareRebalance: another member joins"),
     Outcome(("evict", "rebalance"), _WRITES_AND_FETCH, "before", {"event": "evict"}, when=(_is_in_group,), cost=Cost.SLOW,
             source="GroupMetadataManager.expireClassicGroupMemberHeartbeat"),
-    Outcome(("kill",), _WRITES_AND_FETCH, "before", {"event": "kill"}, cost=Cost.SLOW,
+    Outcome(("kill",), _WRITES_AND_FETCH, "before", {"event": "kill"}, when=(_is_no_service,), cost=Cost.SLOW,
             source="any process can die"),
     Outcome(("isolate",), ("Produce",), "before", {"event": "isolate"}, when=(_is_acknowledged_early,), cost=Cost.SLOW,
             source="a leader serves acks=0 and acks=1 until it learns that it is fenced"),
@@ -327,6 +362,59 @@ KAFKA: Final = (
             source="any connection can fall silent"),
 )  # fmt: skip
 
+# --- the user's service -----------------------------------------------------------------
+
+_ALL: Final = *_OF_ETCD, *_OF_KAFKA
+_ON_DATA: Final = (
+    *(x for x in _OF_ETCD if x != "LeaseKeepAlive"),
+    *_WRITES_AND_FETCH,
+    "OffsetFetch",
+    "ListOffsets",
+)
+"""The program itself makes them, or acts on their replies. The others only keep a session going."""
+_WITH_EFFECTS: Final = *_OF_ETCD, *_WRITES_AND_FETCH
+_CHANGING_COORDINATORS: Final = (
+    "JoinGroup",
+    "SyncGroup",
+    "InitProducerId",
+    "AddPartitionsToTxn",
+    "AddOffsetsToTxn",
+)
+_KILLED: Final = "the kernel runs out of memory, or the machine fails"
+_DEPLOYED: Final = "a deployment replaces the process"
+_FROZEN: Final = "a garbage collection, swapping, or a virtual machine that migrates"
+
+SERVICE: Final = (
+    Outcome(("crash",), _WITH_EFFECTS, "crash", {}, when=(_is_service, _has_effect),
+            source=_KILLED),
+    Outcome(("crash",), _WITH_EFFECTS, "crash", {"applied": 1}, when=(_is_service, _is_write, _is_answered),
+            source=_KILLED),
+    Outcome(("stop",), _WITH_EFFECTS, "stop", {}, when=(_is_service, _has_effect),
+            source=_DEPLOYED),
+    Outcome(("stop",), _WITH_EFFECTS, "stop", {"applied": 1}, when=(_is_service, _has_effect, _is_answered),
+            source=_DEPLOYED),
+    # Whether such a request is applied makes no difference.
+    Outcome(("crash",), _ALL, "crash", {}, when=(_is_service, _has_no_effect),
+            source=_KILLED),
+    Outcome(("stop",), _ALL, "stop", {}, when=(_is_service, _has_no_effect),
+            source=_DEPLOYED),
+    Outcome(("crash",), _CHANGING_COORDINATORS, "crash", {"applied": 1}, when=(_is_service, _is_answered),
+            source=_KILLED),
+    Outcome(("race",), _ON_DATA, "race", {}, when=(_has_rivals,), cost=Cost.SLOW,
+            source="any request can be slow"),
+    Outcome(("pause", "expire-lease"), _OF_ETCD, "pause", {}, when=(_is_service, _has_lease, _is_answered), cost=Cost.SLOW,
+            source=_FROZEN),
+    Outcome(("pause", "evict", "rebalance"), _WRITES_AND_FETCH, "pause", {}, when=(_is_service, _is_in_group, _is_answered),
+            cost=Cost.SLOW,
+            source=_FROZEN),
+    Outcome(("pause",), _ON_DATA, "pause", {}, when=(_has_rivals, _has_no_session, _is_answered), cost=Cost.SLOW,
+            source=_FROZEN),
+    Outcome(("outage", "kill"), _WITH_EFFECTS, "before", {"event": "cut"}, when=(_is_service,), cost=Cost.TIMEOUT,
+            source="a failover. A node that really died would also fail the requests of the test"),
+)  # fmt: skip
+
 OUTCOMES: Final[Mapping[str, tuple[Outcome, ...]]] = {"etcd": ETCD, "kafka": KAFKA}
-FAULTS: Final = tuple(dict.fromkeys(row.names[0] for row in (*ETCD, *KAFKA)))
+"""Those of the servers."""
+ROWS: Final = *SERVICE, *ETCD, *KAFKA
+FAULTS: Final = tuple(dict.fromkeys(row.names[0] for row in ROWS))
 """The names for `without`."""

@@ -53,7 +53,9 @@ class Search:
         for place, one in enumerate(attempts):
             if one.fails_by_itself:
                 return _confirmations(attempts[place + 1 :]) if place else []
-            if one.observed is None or (one.failure is not None and not self.keeps_going):
+            if one.observed is None or one.is_hopeless:
+                return []
+            if one.failure is not None and not self.keeps_going:
                 return []
         if len(attempts) < 2:
             return [None]

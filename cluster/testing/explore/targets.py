@@ -77,6 +77,11 @@ def targets_of(block: Sequence[Request], other_run: Sequence[Request]) -> list[T
     return targets
 
 
+def is_about(request: Request, subject: str) -> bool:
+    """Tell whether a fault with this key or topic counts a request. An empty subject stands for all."""
+    return any(_selecting(request, {subject}))
+
+
 def _key(request: Request) -> str:
     """Return the first key. No prefix can select an empty range."""
     return next((key for key, end in request.ranges if key < end), b"").decode(errors="replace")

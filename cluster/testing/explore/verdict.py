@@ -78,7 +78,7 @@ class Results:
         record.without, record.folded = list(self.without), dict(self.plan.folded)
         done = attempts_by_trial(self.attempts)
         for trial in self.plan.trials:
-            text, own = wording.sentence(trial.command), done.get(trial, [])
+            text, own = self._sentence(trial), done.get(trial, [])
             if any(one.fails_under_fault for one in own):
                 record.tried.append(f"{text}: the test fails")
             elif any(one.effect is Effect.STRUCK for one in own):
@@ -92,6 +92,9 @@ class Results:
             record.causes = {cause: [*map(wording.failure, same)] for cause, same in causes}
         record.remarks = list(self._remarks())
         return record
+
+    def _sentence(self, trial: Trial) -> str:
+        return wording.sentence(trial.command, is_service=self.attempts[0].has_service)
 
     def _causes(self) -> dict[str, list[Attempt]]:
         found: defaultdict[str, list[Attempt]] = defaultdict(list)
@@ -139,6 +142,8 @@ class Results:
         if self.is_replay:
             struck = sum(one.effect is Effect.STRUCK for one in self.attempts)
             yield f"the fault took effect in {wording.runs(struck)}"
+        if not self.attempts[0].has_service and self.plan.trials and not self.failures():
+            yield "the program itself was never crashed"
         if count := sum(one.outlasts_silence for one in self.attempts):
             seconds = SILENCE_MS // 1000
             yield f"in {wording.runs(count)}, the client still waited for a lost reply after {seconds} s"
@@ -147,21 +152,25 @@ class Results:
         """Yield why the exploration has not earned a pass."""
         attempts, done = self.attempts, attempts_by_trial(self.attempts)
         yield from (doubt for one in attempts for doubt in one.doubts)
+        if any(one.is_hopeless for one in attempts):
+            return
         if any(one.observed is None for one in attempts):
             yield "the test did not reach the block when it was repeated"
             return
-        if any(one.is_cut for one in attempts if one.trial is None):
+        if any(one.is_cut for one in attempts if one.trial is None or one.has_service):
             yield "the block made more requests than can be recorded; make it shorter"
         left = [x for x in self.plan.trials if not is_settled(x, done.get(x, ()))]
         if left:
             yield f"the time limit of {self.limit_s:g} s ended before {len(left):,} faults were tried; raise it"
         for trial, own in done.items():
             if self._lacks(trial, own):
-                yield f"not tried: {wording.sentence(trial.command)}: {own[-1].effect.value}"
+                yield f"not tried: {self._sentence(trial)}: {own[-1].effect.value}"
         if not left and all(one.effect is not Effect.STRUCK for one in attempts):
             has_requests = any(one.observed and one.observed.block for one in attempts)
             if has_requests or self.is_replay:
                 yield "no fault fits the requests of the block"
+            elif attempts[0].has_service:
+                yield "no process of the service made a request to a gateway; a container does not count"
             else:
                 yield "the block made no request to a gateway; put the program's calls inside it"
 

@@ -7,13 +7,13 @@ from typing import Final
 
 from cluster.common.files.requests import WATCH_EVENT, Request
 from cluster.common.names import NUMBERED
-from cluster.emulator.faults.apis import KAFKA_WRITES
+from cluster.emulator.faults.apis import HOUSEKEEPING, KAFKA_WRITES, OF_SERVICES, POLLS
 from cluster.emulator.faults.options import OPTIONS, Options
 from cluster.emulator.faults.verbs import keywords
 from cluster.testing.chaos.scenario.commands import Fault
 from cluster.testing.explore.attempt import Attempt, Effect
-from cluster.testing.explore.outcomes import HOUSEKEEPING
-from cluster.testing.explore.plan import POLLS
+from cluster.testing.explore.plan import Observed
+from cluster.testing.explore.targets import is_about
 
 _ORDINALS: Final = (
     "first",
@@ -32,6 +32,7 @@ _EVENTS: Final = {
     "kill": "the leader dies",
     "isolate": "the leader is cut off",
     "reset": "all connections break",
+    "cut": "an outage as long as a failover begins",
     "expire-lease": "the leases expire",
     "expire-token": "the auth token expires",
     "compact": "etcd compacts its history",
@@ -43,6 +44,7 @@ _EVENTS: Final = {
 }
 _TO_OTHER_BROKERS: Final = {*KAFKA_WRITES} - {"Produce", "DeleteRecords"}
 """They do not go to the leader of a partition."""
+_READS: Final = "Range", "Watch", "Fetch", "FindCoordinator", "ListOffsets", "OffsetFetch"
 _BEFORE: Final = 4
 _AFTER: Final = 6
 """Requests that are shown around the one that a fault has hit."""
@@ -51,7 +53,7 @@ _RETRIES_MAX: Final = 3
 _TITLE_MAX: Final = 40
 
 
-def sentence(command: Fault, *, is_prefix: bool = False) -> str:
+def sentence(command: Fault, *, is_prefix: bool = False, is_service: bool = False) -> str:
     """Return the fault as a clause: "the second Txn on `balance` is applied and then answered with a timeout".
 
     `is_prefix` tells that its `--nth` has counted longer keys too.
@@ -63,6 +65,8 @@ def sentence(command: Fault, *, is_prefix: bool = False) -> str:
             what = what.replace("the leader", f"the leader of `{topic}`")
         return f"{what} at the end of the block"
     request = _request(given, is_prefix=is_prefix)
+    if _hits_a_copy(command, is_service=is_service):
+        return _fate_of_copy(command, "a copy", request)
     if given.get("event") == "compact" and given["requests"] != "Watch":
         return f"the watches lag behind {request}, and etcd compacts its history"
     if verb == "before":
@@ -75,12 +79,43 @@ def sentence(command: Fault, *, is_prefix: bool = False) -> str:
     return f"{request} {_fate(verb, given)}{again}"
 
 
-def _request(given: Options, *, is_prefix: bool) -> str:
+def _hits_a_copy(command: Fault, *, is_service: bool) -> bool:
+    return command.verb.word in OF_SERVICES or (command.verb.word == "pause" and is_service)
+
+
+def _fate_of_copy(command: Fault, copy: str, request: str) -> str:
+    moment = "after" if command.options.get("applied") else "before"
+    end = "served" if command.options["requests"] in _READS else "applied"
+    fates = {
+        "crash": f"is killed {moment} {request} is {end}",
+        "stop": f"gets SIGTERM {moment} {request} is {end}",
+        "pause": f"is paused at the reply to {request}",
+        "race": f"is overtaken by the other copies just before {request}",
+    }
+    return f"{copy} {fates[command.verb.word]}"
+
+
+def _during_pause(observed: Observed) -> str:
+    """Return what happens while a copy stands still, as the end of a sentence."""
+    methods = {one.method for one in observed.block}
+    events = []
+    if "LeaseGrant" in methods:
+        events.append("its leases have expired")
+    if "SyncGroup" in methods:
+        events.append("its session has expired")
+    if observed.copies > 1:
+        events.append("the other copies have acted")
+    return f", until {' and '.join(events)}" if events else ""
+
+
+def _request(given: Options, *, is_prefix: bool, article: str = "the") -> str:
     name = "event of a watch" if given["requests"] == WATCH_EVENT else str(given["requests"])
     if subject := given.get("key") or given.get("topic"):
         name += f" on a key that begins with `{subject}`" if is_prefix else f" on `{subject}`"
     nth = int(given.get("nth", 1))
-    return f"the {_ORDINALS[nth - 1]} {name}" if nth <= len(_ORDINALS) else f"{name} number {nth:,}"
+    if nth <= len(_ORDINALS):
+        return f"{article} {_ORDINALS[nth - 1]} {name}"
+    return f"{article} {name} number {nth:,}".removeprefix("the ")
 
 
 def _event(event: str, given: Options) -> str:
@@ -117,13 +152,20 @@ def failure(attempt: Attempt) -> str:
     assert attempt.trial is not None
     command, requests = attempt.trial.command, attempt.observed.block if attempt.observed else ()
     key = str(command.options.get("key", "")).encode()
-    counted = [
-        first
+    matching = [
+        one
         for one in requests[: _place_of_hit(requests, attempt.fault) + 1]
-        for first, _ in one.ranges
-        if one.method == command.options.get("requests") and first.startswith(key)
+        if one.method == command.options.get("requests")
     ]
+    counted = [first for one in matching for first, _ in one.ranges if first.startswith(key)]
     is_prefix = key in counted and len(set(counted)) > 1 and not key.endswith(b"/")
+    hit = next((one for one in matching if one.fault == attempt.fault), None)
+    if attempt.observed and hit and hit.copy and _hits_a_copy(command, is_service=True):
+        subject = str(command.options.get("key") or command.options.get("topic", ""))
+        nth = sum(one.copy == hit.copy and is_about(one, subject) for one in matching)
+        request = _request({**command.options, "nth": nth}, is_prefix=is_prefix, article="its")
+        meanwhile = _during_pause(attempt.observed) if command.verb.word == "pause" else ""
+        return f"fails if {_fate_of_copy(command, f'copy {hit.copy}', request)}{meanwhile}"
     if attempt.effect is not Effect.STRUCK:
         return f"fails if {_request(command.options, is_prefix=is_prefix)} is only delayed"
     if sum(one.fault == attempt.fault for one in requests) == 1:
@@ -143,8 +185,10 @@ def explanation(attempt: Attempt) -> list[str]:
         line = f"without --explore, {where} the command: raftdeck {command}"
         ending = "raftdeck client heal all"
     lines = around(attempt.observed.block if attempt.observed else (), attempt.fault)
-    lines.append(f"to inject it {line}")
-    if command.verb.word == "apply-late":
+    lines += attempt.shortcuts
+    if variable or not attempt.has_service:  # `run` has a service only with --explore
+        lines.append(f"to inject it {line}")
+    if command.verb.word == "apply-late" and not attempt.has_service:
         lines.append(f"and to apply the write afterwards: {ending}")
     return lines
 
@@ -182,7 +226,8 @@ def around(requests: Sequence[Request], fault: int) -> list[str]:
             lines.append("  …")
         one, mark = rows[place], ">" if rows[place].fault == fault else " "
         title = f"{one.title[:width]:<{width}}"
-        lines.append(f"{mark} {one.began_s:7.3f} s  {NUMBERED(one.node)}  {title}  {one.outcome}")
+        route = f"copy {one.copy} → {NUMBERED(one.node)}" if one.copy else NUMBERED(one.node)
+        lines.append(f"{mark} {one.began_s:7.3f} s  {route}  {title}  {one.outcome}")
     return lines
 
 

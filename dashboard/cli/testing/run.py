@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from cluster.common.exits import UnsupportedFaultError, UsageError
+from cluster.common.files.copies import COPIES_MAX
 from cluster.common.scenario_terms import SECONDS_MAX
 from cluster.testing.chaos.plan.request import TestRequest
 from cluster.testing.summary import run_seeds, seeds_from
@@ -35,7 +36,7 @@ _SETTINGS: Final = (
 )  # fmt: skip
 _LIMIT_S: Final = 600.0
 _PER_RUN_FLAGS: Final = "--seed", "--repeat", "--fault"
-_EXPLORE_OPTIONS: Final = "setup", "check", "without", "fault", "keep_going"
+_EXPLORE_OPTIONS: Final = "setup", "until", "copies", "check", "without", "fault", "keep_going"
 _cluster_options: Final = all_of(
     click.option("--etcd", is_flag=True, help="Serve etcd's API, at $ETCD_ENDPOINTS."),
     click.option("--kafka", is_flag=True, help="Serve Kafka's API, at $KAFKA_BOOTSTRAP_SERVERS."),
@@ -105,6 +106,18 @@ _explore_options: Final = all_of(
         help="A shell command that runs before the command, without faults.",
     ),
     click.option(
+        "--until",
+        default="",
+        metavar="LINE",
+        help="The command is a service: crash and restart it too, until this shell command succeeds (docs/how-to/explore-a-service.md).",
+    ),
+    click.option(
+        "--copies",
+        type=click.IntRange(1, COPIES_MAX),
+        metavar="N",
+        help="Run so many copies of the service, and let them race. Each has its number in $RAFTDECK_COPY. [1]",
+    ),
+    click.option(
         "--check",
         default="",
         metavar="LINE",
@@ -151,6 +164,7 @@ _run_options: Final = all_of(
 @verb(
     "run",
     example="raftdeck run --etcd --explore --setup ./open.sh --check ./verify.sh -- ./deposit 10\n"
+    "raftdeck run --kafka --explore --until ./drained.sh --check ./verify.sh -- ./worker\n"
     "raftdeck run --kafka --nemesis kill,partition -- mvn test\n"
     "raftdeck run --server etcd --scenario one-way-leader -- go test\n"
     "raftdeck run --etcd -- npm test   # the tests inject their own faults",
@@ -205,6 +219,8 @@ def _check_exploring(given: Mapping[str, Any]) -> None:
         raise UnsupportedFaultError(REAL_SERVER)
     if given["scenario"] or guests.overrides_of(given).faults:
         raise UsageError("--explore chooses the faults itself; leave out --nemesis and --scenario")
+    if given["copies"] and not given["until"]:
+        raise UsageError("--copies is for a service; say with --until when its work is done")
     checked_faults(_excluded_faults(given))  # raises for an unknown name
 
 
@@ -288,7 +304,9 @@ def _explore(plan: Plan, given: Mapping[str, Any], seed: int) -> RunResult:
     from cluster.testing.explore.exploration import Exploration, schedule_for
 
     settings = BlockSettings(_excluded_faults(given), plan.limit_s, given["keep_going"])
-    command = ExploredCommand(plan, given["setup"], given["check"], settings)
+    command = ExploredCommand(
+        plan, given["setup"], given["check"], settings, given["until"], given["copies"] or 1
+    )
     # With --fault, try only that fault. The last argument is the flag for the command that repeats a failure.
     exploration = Exploration(schedule_for(given["fault"]), _tell, "--fault")
     try:

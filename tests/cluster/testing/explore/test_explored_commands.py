@@ -106,6 +106,8 @@ def test_a_setup_that_fails_is_a_wrong_option(explore):
     ("options", "text"),
     [
         ("--etcd --check true", "--check needs --explore"),
+        ("--etcd --until true", "--until needs --explore"),
+        ("--etcd --explore --copies 2", "--copies is for a service; say with --until"),
         ("--etcd --keep-going", "--keep-going needs --explore"),
         ("--etcd --explore --nemesis kill", "chooses the faults itself"),
         ("--etcd --explore --without kil", "there is no fault 'kil'"),

@@ -31,7 +31,9 @@ def explore(schedule, failure=lambda *_: None, effect=lambda _: Effect.STRUCK, r
 def test_a_pass_says_what_it_has_left_out():
     finding = explore(Search()).finding()
     assert finding.verdict == "pass"
-    assert finding.reason.endswith("17 of 17 faults; left out 1 more at polls and repetitions")
+    assert finding.reason.endswith(
+        "17 of 17 faults; left out 1 more at polls and repetitions; the program itself was never crashed"
+    )
 
 
 def test_one_fault_that_the_time_did_not_allow_makes_the_verdict_unknown():

@@ -1,0 +1,202 @@
+"""`LocalCluster.service` in an ordinary test, and the faults that name its requests."""
+
+import base64
+import json
+import signal
+import sys
+import time
+from pathlib import Path
+from urllib.request import urlopen
+
+import psutil
+import pytest
+
+from cluster.common.exits import OperationFailedError, UsageError
+from cluster.testing.chaos.evidence.record import REPORT
+from cluster.testing.fixture import Deck
+from tests.support.children import child_process
+from tests.support.waiting import has_ended, until
+
+pytestmark = pytest.mark.process
+
+PROGRAM = """
+import base64, http.client, json, os, signal, sys, time
+
+copy = os.environ["RAFTDECK_COPY"]
+
+def call(path, **fields):
+    connection = http.client.HTTPConnection(os.environ["ETCD_ENDPOINTS"].split(",")[0], timeout=60)
+    connection.request("POST", f"/v3/{path}", json.dumps(fields))
+    return json.load(connection.getresponse())
+
+def note(word):
+    print(word, "<b>", flush=True)
+    with open(sys.argv[1], "a") as notes:
+        notes.write(f"{copy}:{word} ")
+
+def on_term(*_):
+    note("term")
+    sys.exit(0)
+
+signal.signal(signal.SIGTERM, on_term)
+time.sleep(int(copy) - 1)
+if "kvs" in call("kv/range", key="YQ=="):
+    note("found")
+else:
+    lease = call("lease/grant", TTL=600)["ID"] if "lease" in sys.argv else 0
+    note(call("kv/put", key="YQ==", lease=lease).get("message", "put"))
+signal.pause()
+"""
+
+
+def call(etcd, path, **fields):
+    url = f"http://{etcd.etcd_endpoints()[1]}/v3/{path}"
+    with urlopen(url, json.dumps(fields).encode(), timeout=60) as reply:
+        return json.load(reply)
+
+
+@pytest.fixture
+def deck(tmp_path):
+    return Deck(tmp_path / "out")
+
+
+@pytest.fixture
+def etcd(deck):
+    with deck.etcd(1) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def notes(tmp_path):
+    (tmp_path / "notes").touch()
+    return lambda: (tmp_path / "notes").read_text().split()
+
+
+@pytest.fixture
+def program(tmp_path):
+    """A shell is its parent, because the requests of a service's children count too."""
+    (tmp_path / "program.py").write_text(PROGRAM)
+    return [
+        "sh",
+        "-c",
+        '"$@"; exit',
+        "sh",
+        sys.executable,
+        "-S",
+        tmp_path / "program.py",
+        tmp_path / "notes",
+    ]
+
+
+def test_a_copy_that_is_killed_at_a_request_starts_again_and_the_report_shows_it(
+    deck, program, notes
+):
+    with deck.etcd(1) as etcd:
+        etcd.client.crash("all", "Put", applied=True)
+        with etcd.service(program):
+            until(notes)
+    assert notes() == ["1:found", "1:term"]
+    (copy,) = deck.results[0].evidence.copies
+    assert ["signal 9" in incarnation.ending for incarnation in copy.incarnations] == [True, False]
+    page = (deck.results[0].directory / REPORT).read_text()
+    assert "found &lt;b&gt;" in page
+    assert "Put a: client crash n1 Put --applied" in page
+
+
+@pytest.mark.long(3)
+@pytest.mark.parametrize(
+    ("verb", "options", "expected"),
+    [
+        ("crash", {}, "1:put 1:term"),
+        ("stop", {"applied": True}, "1:term 1:found 1:term"),
+    ],
+)
+def test_a_signal_comes_while_the_request_is_in_flight(
+    etcd, program, notes, verb, options, expected
+):
+    getattr(etcd.client, verb)("all", "Put", **options)
+    with etcd.service(program):
+        pass  # the end of the block waits for the fault, and for the restart
+    assert notes() == expected.split()
+    assert call(etcd, "kv/range", key="YQ==")["kvs"][0]["version"] == "1"
+
+
+@pytest.mark.long(10)
+def test_a_held_request_is_overtaken_by_a_copy_that_starts_a_second_later(etcd, program, notes):
+    etcd.client.race("all", "Put", copy=1)
+    with etcd.service(program, copies=2):
+        pass
+    assert notes()[:2] == ["2:put", "1:put"]
+
+
+@pytest.mark.long(10)
+def test_a_paused_copy_stands_still_and_loses_only_its_own_lease(etcd, program, notes):
+    own = call(etcd, "lease/grant", TTL=600)["ID"]
+    etcd.client.pause("all", "Put", copy=1, quiet=3)
+    with etcd.service([*program, "lease"], copies=2):
+        family = psutil.Process().children
+        until(lambda: sum(x.status() == psutil.STATUS_STOPPED for x in family(recursive=True)) == 2)
+        assert "1:put" not in notes()
+    assert [x[0] for x in notes()[:2]] == ["2", "1"]
+    assert call(etcd, "lease/timetolive", ID=own)["grantedTTL"] == "600"
+    assert any(x.action == "client-expire-lease" and x.strikes == 1 for x in etcd.faults())
+
+
+@pytest.mark.long(10)
+def test_the_requests_of_the_test_get_no_fault_while_a_service_runs(etcd, program, notes):
+    other = base64.b64encode(b"other").decode()
+    etcd.client.fail("all", "Put", error="UNAVAILABLE", times=0, seconds=600)
+    with etcd.service(program):
+        until(notes)
+        call(etcd, "kv/put", key=other)
+    assert "injected" in notes()
+    with pytest.raises(OSError, match="503") as raised:
+        call(etcd, "kv/put", key=other)
+    raised.value.close()
+
+
+@pytest.mark.long(10)
+def test_a_service_that_keeps_crashing_interrupts_the_test_with_its_last_output(etcd):
+    words = "copy 1 keeps crashing: it exited with 7\n.*copy 1: no table"
+    with pytest.raises(OperationFailedError, match=words), etcd.service("echo no table; exit 7"):
+        time.sleep(200)
+    assert signal.getsignal(signal.SIGUSR2) is signal.SIG_DFL
+
+
+@pytest.mark.long(3)
+def test_wrong_arguments_are_refused_at_once(etcd):
+    with pytest.raises(UsageError, match="command not found"), etcd.service(["no-such-worker"]):
+        pass
+    with pytest.raises(UsageError, match="copies: from 1 to 16"), etcd.service("true", copies=0):
+        pass
+    with pytest.raises(TypeError, match="a list of words"):
+        etcd.service(Path("worker"))
+
+
+OWNER = """
+import pathlib, sys, time
+from cluster.testing.fixture import Deck
+
+with Deck(pathlib.Path(sys.argv[1])).etcd(1) as etcd:
+    etcd.client.pause("all", "Put", quiet=60)
+    with etcd.service(["sh", "-c", '(setsid sleep 600 &); exec "$@"', "sh", *sys.argv[2:]], copies=2):
+        time.sleep(600)
+"""
+
+
+@pytest.mark.long(10)
+@pytest.mark.linux
+@pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGINT])
+def test_no_process_survives_the_test_not_even_a_paused_one_or_a_daemon(
+    tmp_path, program, notes, number
+):
+    command = [sys.executable, "-c", OWNER, tmp_path / "out", *program]
+    with child_process(
+        command, preexec_fn=lambda: signal.signal(signal.SIGINT, signal.SIG_DFL)
+    ) as owner:
+        until(notes)
+        family = psutil.Process(owner.pid).children(recursive=True)
+        assert sum(x.name() == "sleep" for x in family) == 2
+        assert any(x.status() == psutil.STATUS_STOPPED for x in family)
+        owner.send_signal(number)
+        until(lambda: all(map(has_ended, family)))
