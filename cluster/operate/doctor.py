@@ -128,18 +128,17 @@ def _versions(name: str, _: Path) -> Diagnosis:
         return Diagnosis(
             name, "unusual", "unknown: raftdeck is not installed", "install it with pip"
         )
-    wrong: dict[str, str] = {}
+    wrong: dict[str, extras.ExtraError] = {}
     for extra in declared:
         try:
             extras.require(extra, install=False)
         except extras.ExtraError as error:
             if extra == extras.CORE or not error.is_missing:
-                wrong[extra] = str(error)
+                wrong[extra] = error
     if not wrong:
         return Diagnosis(name, "fit", "all installed libraries have supported versions")
-    found, _separator, remedies = zip(
-        *(text.rpartition("; ") for text in wrong.values()), strict=True
-    )
+    found = [error.problem for error in wrong.values()]
+    remedies = [error.remedy for error in wrong.values()]
     verdict: Verdict = "unfit" if extras.CORE in wrong else "unusual"
     return Diagnosis(name, verdict, "; ".join(dict.fromkeys(found)), "; ".join(remedies))
 

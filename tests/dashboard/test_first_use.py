@@ -45,6 +45,19 @@ def test_an_interrupted_extra_counts_as_missing_and_holds_up_no_other(installer)
     assert installer.asked == []
 
 
+def test_a_missing_package_is_not_installed_beside_an_unsupported_version(
+    installer, tmp_path, monkeypatch
+):
+    installer.pending.write_text("zstandard")
+    (metadata := tmp_path / "kafka_python-2.2.15.dist-info").mkdir()
+    (metadata / "METADATA").write_text("Name: kafka-python\nVersion: 2.2.15\n")
+    monkeypatch.syspath_prepend(tmp_path)
+    assert not extras.would_install("kafka")
+    with pytest.raises(extras.ExtraError, match=r"kafka-python 2\.2\.15 is installed"):
+        extras.require("kafka")
+    assert installer.asked == []
+
+
 def test_the_import_of_warehouse_installs_nothing_and_names_the_command(installer, monkeypatch):
     installer.pending.write_text("datafusion")
     monkeypatch.delitem(vars(public), "Warehouse", raising=False)

@@ -31,8 +31,12 @@ _PACKAGE_OF_MODULE: Final = {"nacl": "pynacl", "nats": "nats-py"}
 class ExtraError(ImportError):
     """A package is missing or has an unsupported version. The text names it, and what to do."""
 
-    is_missing = True
-    """False if a package is installed, but in an unsupported version."""
+    def __init__(self, problem: str, remedy: str = "", *, is_missing: bool = True) -> None:
+        super().__init__(f"{problem}; {remedy}" if remedy else problem)
+        self.problem = problem
+        self.remedy = remedy
+        self.is_missing = is_missing
+        """False if a package is installed, but in an unsupported version."""
 
 
 class Dependency(NamedTuple):
@@ -58,14 +62,17 @@ def require(extra: str, module: str | None = None, *, install: bool = True) -> N
 
     `module` is the top-level module that the caller is about to import. If it is given, it must be importable too.
 
-    In a checkout's own `.venv`, this first installs missing packages from the lock, unless `install` is False or
-    `NO_INSTALL` is set. That can take a minute, so call this before starting child processes. The installation is
-    announced on stderr, which a full-screen program hides; such a program can ask `would_install` first.
+    In a checkout's own `.venv`, this first installs missing packages from the lock, unless `install` is False,
+    `NO_INSTALL` is set, or another package of the extra has an unsupported version, which the user may have chosen.
+    That can take a minute, so call this before starting child processes. The installation is announced on stderr,
+    which a full-screen program hides; such a program can ask `would_install` first.
     """
     from importlib.util import find_spec
 
     needed = _needed(extra, module)
     versions = _versions(needed)
+    if clashes := _clashes(versions):
+        raise ExtraError("; ".join(clashes), install_hint(extra), is_missing=False)
     # A version of None means that the package is missing.
     if None in versions.values() and _can_install(needed):
         if install and not os.environ.get(NO_INSTALL):
@@ -73,34 +80,28 @@ def require(extra: str, module: str | None = None, *, install: bool = True) -> N
             versions = _versions(needed)
         # Let `import` see packages that this process or another one has just installed.
         invalidate_caches()
-    wrong = [
-        f"{dependency.package} {version} is installed, but raftdeck needs {dependency.requirement}"
-        for dependency, version in versions.items()
-        if version is not None and not dependency.allows(version)
-    ]
-    if wrong:
-        error = ExtraError("; ".join([*wrong, install_hint(extra)]))
-        error.is_missing = False
-        raise error
     for dependency, version in versions.items():
         if version is None:
             command = _setup_command(needed) if _can_install(needed) else ()
-            raise ExtraError(f"{dependency.package} is missing; {install_hint(extra, command)}")
+            raise ExtraError(f"{dependency.package} is missing", install_hint(extra, command))
     if module is not None and find_spec(module) is None:
         # The package may be left out on purpose, because it does not support this version of Python.
         for dependency, marker in _requirements():
             if dependency.package == module and (limit := _reached_limit(marker)):
                 raise ExtraError(
-                    f"{module} is not available for Python {limit}; use an older Python"
+                    f"{module} is not available for Python {limit}", "use an older Python"
                 )
-        raise ExtraError(f"{module} is missing; {install_hint(extra)}")
+        raise ExtraError(f"{module} is missing", install_hint(extra))
 
 
 def would_install(extra: str) -> bool:
     """Tell whether `require(extra)` would run the installer."""
     needed = _needed(extra, None)
     is_allowed = not os.environ.get(NO_INSTALL) and _can_install(needed)
-    return is_allowed and None in _versions(needed).values()
+    if not is_allowed:
+        return False
+    versions = _versions(needed)
+    return None in versions.values() and not _clashes(versions)
 
 
 def declared() -> Mapping[str, Sequence[Dependency]]:
@@ -213,6 +214,15 @@ def _versions(needed: Sequence[Dependency]) -> dict[Dependency, str | None]:
             if found := re.search(r"^Version: (\S+)", text, re.MULTILINE):
                 versions[dependency] = found[1]
     return versions
+
+
+def _clashes(versions: Mapping[Dependency, str | None]) -> list[str]:
+    """Describe each package that is installed in an unsupported version."""
+    return [
+        f"{dependency.package} {version} is installed, but raftdeck needs {dependency.requirement}"
+        for dependency, version in versions.items()
+        if version is not None and not dependency.allows(version)
+    ]
 
 
 def _can_install(needed: Sequence[Dependency]) -> bool:
