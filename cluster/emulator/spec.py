@@ -323,6 +323,21 @@ def require_extra(extra: str, module: str | None = None) -> None:
         raise MissingExtraError(str(error)) from None
 
 
+def require_kafka_client(purpose: str) -> None:
+    """Raise `MissingExtraError` unless this installation itself has the extra `kafka`, which `purpose` needs.
+
+    A running Kafka cluster does not prove that, because its gateways may use another installation.
+    """
+    try:
+        extras.require("kafka", "kafka")
+    except extras.ExtraError as error:
+        raise MissingExtraError(
+            f"{error.problem}; {purpose} needs the extra in this environment, because only"
+            " the gateways can use a separate installation; run it from an installation that has"
+            f" the extra, or {error.remedy}"
+        ) from None
+
+
 def require_codec(compression: str) -> None:
     """Raise `MissingExtraError` if the library for this value of the setting `compression` is not installed."""
     if compression == "lz4":

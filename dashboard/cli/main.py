@@ -94,6 +94,17 @@ def _version(ctx: click.Context, _: click.Parameter, value: bool) -> None:
         ctx.exit()
 
 
+def _describe_installation(ctx: click.Context, _: click.Parameter, value: bool) -> None:
+    """Answer another installation that looks for the libraries of its gateways, and exit."""
+    if value and not ctx.resilient_parsing:
+        import msgspec
+
+        from cluster.emulator.supervisor.children.description import describe
+
+        click.echo(msgspec.json.encode(describe()))
+        ctx.exit()
+
+
 @click.group("raftdeck", cls=LazyGroup, verbs=VERBS, context_settings=CONTEXT, epilog=_EPILOG)
 @click.option("--debug", is_flag=True, help="Print the traceback of an error.")
 @click.option(
@@ -110,6 +121,14 @@ def _version(ctx: click.Context, _: click.Parameter, value: bool) -> None:
     is_eager=True,
     callback=_version,
     help="Print the version.",
+)
+@click.option(
+    "--describe-installation",
+    is_flag=True,
+    hidden=True,
+    expose_value=False,
+    is_eager=True,
+    callback=_describe_installation,
 )
 @click.pass_obj
 def raftdeck(state: State, debug: bool, config: Path | None) -> None:

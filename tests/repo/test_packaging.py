@@ -43,6 +43,17 @@ MODULES = {
 }
 """What must import with each extra."""
 
+ORDERS_WITH_KAFKA_2 = """
+import kafka
+
+def test_an_order_is_stored(raftdeck):
+    assert kafka.__version__.startswith("2.")
+    with raftdeck.kafka(1) as cluster:
+        producer = kafka.KafkaProducer(bootstrap_servers=cluster.kafka_bootstrap())
+        assert producer.send("orders", b"pizza").get().offset == 0
+        producer.close()
+"""
+
 
 def find_python(version: str) -> str:
     pyenv = Path(os.environ.get("PYENV_ROOT") or Path.home() / ".pyenv")
@@ -111,8 +122,21 @@ def test_the_demo_runs_from_the_wheel(place: Path):
     assert PROJECT["version"] in run("bin/raftdeck", "--version", cwd=place)
     assert run("bin/raftdeck", "docs", "tutorial", cwd=place).startswith("# Tutorial")
     run("bin/raftdeck", "demo", *SHORT_DEMO, cwd=place)
-    said = run("bin/raftdeck", "up", "--detach", "--kafka", cwd=place, code=4)
+    said = run("bin/raftdeck", "up", "--detach", "--kafka", cwd=place, code=4, PATH="")
     assert "kafka-python is missing; install raftdeck's extra [kafka]: " in said
+
+
+@pytest.mark.long(30)
+def test_a_project_on_kafka_python_2_uses_the_gateways_of_this_checkout(
+    wheel: Path, tmp_path: Path
+):
+    place = make_environment(tmp_path / "venv")
+    install(place, wheel, "kafka-python<3", "pytest")
+    (place / "test_orders.py").write_text(ORDERS_WITH_KAFKA_2)
+    own, checkout = place / "bin", Path(sys.executable).parent
+    said = run("bin/pytest", "test_orders.py", cwd=place, code=1, PATH=str(own))
+    assert f"'raftdeck[etcd,kafka] @ {wheel.as_uri()}'" in said
+    run("bin/pytest", "test_orders.py", cwd=place, PATH=f"{own}{os.pathsep}{checkout}")
 
 
 def test_the_demo_runs_from_a_git_url(tmp_path: Path):
@@ -185,7 +209,7 @@ def use_cluster(installed: Path) -> None:
 @pytest.mark.long(100)
 def test_a_cluster_runs_from_the_wheel(installed: Path):
     use_cluster(installed)
-    said = run("bin/raftdeck", "up", "--detach", "--etcd", cwd=installed, code=4)
+    said = run("bin/raftdeck", "up", "--detach", "--etcd", cwd=installed, code=4, PATH="")
     hint = said.partition("extra [etcd]: ")[2]
     assert str(installed / "bin" / "python") in hint
     assert "aetcd" in hint

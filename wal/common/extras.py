@@ -169,6 +169,31 @@ def install_hint(extra: str, command: Sequence[str] = ()) -> str:
     return f"install raftdeck's {_title(extra)}: {shlex.join(command)}"
 
 
+def separate_install_command(wanted: Sequence[str]) -> str:
+    """Return the command that installs this raftdeck with the `wanted` extras as a tool, in an environment of its own.
+
+    It replaces an earlier such installation, and changes nothing in this environment.
+    """
+    import shlex
+    from shutil import which
+
+    if which("uv") and not which("pipx"):
+        tool = ["uv", "tool", "install", "--reinstall"]
+    else:
+        tool = ["pipx", "install", "--force"]
+    name = f"raftdeck[{','.join(wanted)}]"
+    # Name the commit, because its branch may have moved since this installation.
+    source = _source("commit_id")
+    if source:
+        requirement = f"{name} @ {source}"
+    else:
+        from importlib.metadata import version
+
+        requirement = f"{name}=={version('raftdeck')}"
+    # The tool's default Python may be too old.
+    return shlex.join([*tool, "--python", os.path.realpath(sys.executable), requirement])
+
+
 def _title(extra: str) -> str:
     return "dependencies" if extra == CORE else f"extra [{extra}]"
 
@@ -286,24 +311,32 @@ def _tool_command(extra: str) -> list[str]:
 def _requirement(extra: str) -> str:
     """Return a requirement that reinstalls raftdeck with `extra`, such as "raftdeck[a,b] @ git+URL".
 
-    It also names the extras that are already installed, so that the user keeps them. The URL is the source from
-    which raftdeck was installed, as recorded in `direct_url.json` (PEP 610).
+    It also names the extras that are already installed, so that the user keeps them.
     """
-    import json
-    from importlib.metadata import distributions
-
     extras = {extra}
     for other, needed in declared().items():
         if None not in _versions(needed).values():
             extras.add(other)
     extras.discard(CORE)
     name = f"raftdeck[{','.join(sorted(extras))}]" if extras else "raftdeck"
+    source = _source("requested_revision")
+    return f"{name} @ {source}" if source else name
+
+
+def _source(revision_key: str) -> str:
+    """Return the URL from which raftdeck was installed, as `direct_url.json` records it (PEP 610); "" for an index.
+
+    The URL of a repository ends with the revision that the file has under `revision_key`.
+    """
+    import json
+    from importlib.metadata import distributions
+
     texts = (found.read_text("direct_url.json") for found in distributions(name="raftdeck"))
     origin = json.loads(next(texts, None) or "{}")
     if vcs := origin.get("vcs_info"):
-        revision = f"@{vcs['requested_revision']}" if "requested_revision" in vcs else ""
-        return f"{name} @ {vcs['vcs']}+{origin['url']}{revision}"
-    return f"{name} @ {origin['url']}" if origin else name
+        revision = f"@{vcs[revision_key]}" if revision_key in vcs else ""
+        return f"{vcs['vcs']}+{origin['url']}{revision}"
+    return str(origin.get("url", ""))
 
 
 def _installer() -> list[str]:

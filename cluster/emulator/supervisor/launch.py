@@ -13,12 +13,16 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
+import msgspec
+
 from cluster.common.arguments import check_has, check_type
 from cluster.common.exits import (
     CommandError,
+    MissingExtraError,
     UnfitEnvironmentError,
     UsageError,
 )
+from cluster.common.files.endpoints import Api
 from cluster.common.files.paths import (
     check_socket_paths,
     make_private,
@@ -28,13 +32,20 @@ from cluster.common.files.set_aside import undo_interrupted_recovery
 from cluster.emulator.kind.engines import require_engine
 from cluster.emulator.kind.names import DEFAULT_KIND
 from cluster.emulator.knobs.hardware import fitted_spec
-from cluster.emulator.spec import ClusterSpec, load_spec, require_codec, require_extra
+from cluster.emulator.spec import (
+    ClusterSpec,
+    load_spec,
+    require_codec,
+    require_extra,
+    require_kafka_client,
+)
 from cluster.emulator.supervisor.children.child import cause_in
 from cluster.emulator.supervisor.children.environment import module_environment
+from cluster.emulator.supervisor.children.installation import Installation
 from node.config import user_ids
 from node.system.machine import raise_descriptor_limit
 from node.system.waiting import readable
-from wal.common.extras import NO_INSTALL
+from wal.common.extras import NO_INSTALL, ExtraError
 
 if TYPE_CHECKING:
     from cluster.emulator.supervisor.children.processes import NodeProgram
@@ -53,7 +64,7 @@ def start_supervisor(spec: ClusterSpec, lifeline: int, program: NodeProgram | No
         check_has("program", program, "is_guest", "a NodeProgram (see NodeProgram.of_guest)")
     spec, program = _fitted(spec, program)
     _check_users(spec.open_to)
-    require_extras(spec)
+    installations = require_extras(spec)
     if program is not None and spec.on:  # `on` puts the nodes on the hosts of a Ray cluster
         raise UsageError("on: a custom node program runs only on this machine")
     undo_interrupted_recovery(spec.data_dir)
@@ -69,7 +80,7 @@ def start_supervisor(spec: ClusterSpec, lifeline: int, program: NodeProgram | No
     make_private(run_dir.parent)
     check_socket_paths(run_dir, spec.nodes)
     raise_descriptor_limit()  # for the launcher's own clients
-    _spawn_supervisor(spec, run_dir, lifeline, program)
+    _spawn_supervisor(spec, run_dir, lifeline, program, installations)
     return run_dir
 
 
@@ -83,7 +94,11 @@ def _check_users(open_to: str) -> None:
 
 
 def _spawn_supervisor(
-    spec: ClusterSpec, run_dir: Path, lifeline: int, program: NodeProgram | None
+    spec: ClusterSpec,
+    run_dir: Path,
+    lifeline: int,
+    program: NodeProgram | None,
+    installations: dict[Api, Installation],
 ) -> None:
     """Start the supervisor's process in a session of its own, and wait for its report. Raises `CommandError`."""
     report_read, report_write = os.pipe()
@@ -92,6 +107,8 @@ def _spawn_supervisor(
     command += ["--report-fd", str(report_write), "--lifeline-fd", str(lifeline)]
     if program is not None:
         command += ["--node-program", program.encode()]
+    if installations:
+        command += ["--gateway-installations", msgspec.json.encode(installations).decode()]
     try:
         process = subprocess.Popen(
             command,
@@ -132,14 +149,16 @@ def _fitted(
     return spec, program
 
 
-def require_extras(spec: ClusterSpec) -> None:
-    """Check or install the optional packages that this cluster needs. Its processes install nothing themselves."""
+def require_extras(spec: ClusterSpec) -> dict[Api, Installation]:
+    """Check or install the optional packages that this cluster needs. Its processes install nothing themselves.
+
+    Return, by API, the other installation that must run the gateways because this one lacks their libraries.
+    """
     if spec.on:
         require_extra("ray", "ray")
-    if spec.etcd and spec.kind.needs_ports:
-        require_extra("etcd", "aetcd")
-    if spec.kafka:
-        require_extra("kafka", "kafka")
+    installations = _gateway_installations(spec)
+    if spec.kafka and not spec.kind.needs_ports:
+        require_kafka_client("reading the status of a real Kafka")
     if spec.metrics:
         require_extra("metrics", "prometheus_client")
     if spec.registry:
@@ -150,6 +169,19 @@ def require_extras(spec: ClusterSpec) -> None:
         require_extra("analytics", "datafusion")
     require_engine(spec.engine)
     require_codec(spec.compression)
+    return installations
+
+
+def _gateway_installations(spec: ClusterSpec) -> dict[Api, Installation]:
+    """Find libraries for the gateways. Return the other installations that have them. Raises `MissingExtraError`."""
+    if not (spec.apis and spec.kind.needs_ports):
+        return {}
+    from cluster.emulator.supervisor.children.gateway_libraries import installation_for
+
+    try:
+        return {api: other for api in spec.apis if (other := installation_for(api))}
+    except ExtraError as error:
+        raise MissingExtraError(str(error)) from None
 
 
 def _await_report(process: subprocess.Popen[bytes], spec: ClusterSpec, report: int) -> None:

@@ -1,7 +1,7 @@
 """The supervisor: one process per cluster, parent of its nodes.
 
     python -P -m cluster.emulator.supervisor.main --spec FILE|- --data-dir DIR --run-dir DIR
-        [--lifeline-fd N] [--report-fd N] [--node-program JSON]
+        [--lifeline-fd N] [--report-fd N] [--node-program JSON] [--gateway-installations JSON]
 
 Its main thread has one poller. The poller waits for the control socket, frame subscriptions, the
 nodes' admin lanes, the launcher's lifeline, and a pipe that signals write to (SIGCHLD among them).
@@ -42,9 +42,11 @@ from cluster.common.exits import (
     Exit,
     UnfitEnvironmentError,
 )
+from cluster.common.files.endpoints import Api
 from cluster.emulator.spec import ClusterSpec
 from cluster.emulator.supervisor.annotator import FrameAnnotator
 from cluster.emulator.supervisor.children.gateways import Gateways
+from cluster.emulator.supervisor.children.installation import Installation
 from cluster.emulator.supervisor.children.processes import NodeProcess, NodeProgram
 from cluster.emulator.supervisor.children.sidecars import sidecars_of
 from cluster.emulator.supervisor.children.starter import Starter
@@ -218,14 +220,14 @@ class Supervisor:
 
     # --- begin and end ----------------------------------------------------------------
 
-    def open(self) -> None:
+    def open(self, gateway_installations: Mapping[Api, Installation]) -> None:
         """Bind the sockets, start the gateways, and start every node without waiting for it."""
         self._sockets.bind(lambda: len(self._processes))
         if self._spec.tcp_port:
             make_key(self._spec.data_dir)
         self._supervision.follow_network(self._spec)
         self._supervision.open()
-        self._gateways.open()  # first, because they load the most code
+        self._gateways.open(gateway_installations)  # first, because they load the most code
         # If the last supervisor died during a fault, restore intact directories, and report interrupted power cuts.
         for node in self._spec.node_ids:
             put_back(self._spec.node_dir(node))
@@ -447,7 +449,7 @@ def supervise(spec: ClusterSpec, options: argparse.Namespace, starter: Starter) 
         stop_causes = StopCauses(stored, run_dir, signal_pipe, options.lifeline_fd)
         supervisor = Supervisor(stored, run_dir, options.node_program, starter, stop_causes)
         with contextlib.closing(supervisor):
-            supervisor.open()
+            supervisor.open(options.gateway_installations)
             report(options.report_fd, {"ok": True, "pid": os.getpid()})
             options.report_fd = None  # the launcher gets only one report, even after a later error
             supervisor.run()

@@ -14,7 +14,10 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, Final
 
+import msgspec
+
 from cluster.common.exits import UnfitEnvironmentError
+from cluster.common.files.endpoints import Api
 from cluster.common.files.paths import (
     DATA_LOCK_FILE,
     LOCK_FILE,
@@ -28,6 +31,7 @@ from cluster.common.files.paths import (
     remove_run_files,
 )
 from cluster.emulator.spec import SPEC_BYTES_MAX, ClusterSpec, prepare_data_dir
+from cluster.emulator.supervisor.children.installation import Installation
 from cluster.emulator.supervisor.children.processes import NodeProgram
 from cluster.emulator.supervisor.run_files import await_predecessor
 from node.identity import make_directory
@@ -53,6 +57,12 @@ def parse_arguments(arguments: list[str] | None) -> argparse.Namespace:
         type=NodeProgram.decode,
         default=NodeProgram(),
         help="what to run as a node, for tests",
+    )
+    parser.add_argument(
+        "--gateway-installations",
+        type=lambda text: msgspec.json.decode(text, type=dict[Api, Installation]),
+        default={},
+        help="by API, the other installation that runs its gateways",
     )
     return parser.parse_args(arguments)
 

@@ -1,5 +1,7 @@
 """The check of an extra's versions, outside a checkout's own environment."""
 
+import json
+import shlex
 import sys
 from itertools import chain
 
@@ -7,7 +9,14 @@ import pytest
 from packaging.requirements import Requirement
 
 from tests.support.installing import PROJECT
-from wal.common.extras import CORE, Dependency, ExtraError, declared, require
+from wal.common.extras import (
+    CORE,
+    Dependency,
+    ExtraError,
+    declared,
+    require,
+    separate_install_command,
+)
 
 
 @pytest.fixture
@@ -70,6 +79,34 @@ def test_a_package_for_older_pythons_is_refused_with_that_reason(monkeypatch):
     monkeypatch.setattr("importlib.util.find_spec", lambda _: None)
     with pytest.raises(ExtraError, match=r"rocksdict is not available for Python 3\.15"):
         require("engines", "rocksdict")
+
+
+@pytest.mark.parametrize(
+    ("origin", "ending"),
+    [
+        ({"url": "file:///dist/r.whl"}, " @ file:///dist/r.whl"),
+        ({"url": "file:///repo", "vcs_info": {"vcs": "git", "requested_revision": "main", "commit_id": "abc"}}, " @ git+file:///repo@abc"),
+        ({}, "==1.2"),
+    ],
+    ids=["wheel", "git", "index"],
+)  # fmt: skip
+def test_a_separate_installation_comes_from_the_same_source(install, tmp_path, origin, ending):
+    install("raftdeck", "1.2")
+    (tmp_path / "raftdeck-1.2.dist-info" / "direct_url.json").write_text(json.dumps(origin))
+    assert shlex.split(separate_install_command(["kafka"]))[-1] == f"raftdeck[kafka]{ending}"
+
+
+@pytest.mark.parametrize(
+    ("tools", "start"),
+    [([], "pipx install"), (["uv"], "uv tool"), (["uv", "pipx"], "pipx install")],
+)
+def test_a_separate_installation_uses_the_tool_that_the_user_has(
+    tmp_path, monkeypatch, tools, start
+):
+    for tool in tools:
+        (tmp_path / tool).touch(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path))
+    assert separate_install_command(["kafka"]).startswith(start)
 
 
 def test_every_declared_bound_is_read_as_pip_reads_it():

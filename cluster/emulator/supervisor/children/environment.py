@@ -28,3 +28,14 @@ def module_environment(paths: Iterable[str | Path] = ()) -> dict[str, str]:
     if search:
         environment["PYTHONPATH"] = os.pathsep.join(search)
     return environment
+
+
+def foreign_environment() -> dict[str, str]:
+    """Return the environment for a process of another installation, which must import only its own libraries.
+
+    PYTHONPATH would give it the libraries of the user's project, and PYTHONHOME those of another version of Python.
+    """
+    environment = module_environment()
+    environment.pop("PYTHONPATH", None)
+    environment.pop("PYTHONHOME", None)
+    return environment

@@ -48,11 +48,13 @@ class Launch(msgspec.Struct, frozen=True):
     """Directories that Python searches first for modules."""
     name: str = ""
     """What `top` shows for a fork."""
+    foreign_python: str = ""
+    """The interpreter of another installation, if that one runs the module. `module` is then the name that it has there."""
 
     @property
     def command(self) -> list[str]:
         """The command line."""
-        return [sys.executable, "-P", "-m", self.module, *self.arguments]
+        return [self.foreign_python or sys.executable, "-P", "-m", self.module, *self.arguments]
 
 
 def serve(requests: socket.socket, supervisor: int, run_dir: Path, loaded: str) -> NoReturn:

@@ -3,7 +3,7 @@
 The gateway's socket is its stdin. The supervisor sends `Order`s, and the gateway answers each with a `Receipt`. The first
 order has a `View`, and its receipt says that the gateway listens.
 
-A gateway exits at the end of file. Both sides are the same installation, so the messages have no version.
+A gateway exits at the end of file. Both sides run the same code (`gateway_libraries`), so the messages have no version.
 """
 
 import msgspec

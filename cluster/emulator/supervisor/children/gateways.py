@@ -39,12 +39,14 @@ from cluster.emulator.supervisor.children.gateway_channel import (
     View,
     line_of,
 )
+from cluster.emulator.supervisor.children.installation import Installation
 from cluster.emulator.supervisor.children.port_trap import PortTrap
 from cluster.emulator.supervisor.children.processes import NodeProcess
 from cluster.emulator.supervisor.children.sidecars import RESTART_S
 from cluster.emulator.supervisor.children.starter import Starter
 from cluster.emulator.supervisor.events import EventLog
 from cluster.external.proxy.client_rules import ClientRule
+from node.console import say
 from node.system import cluster_time
 from node.system.processes import is_frozen, set_soft_limit
 from node.system.sockets import CAN_RESERVE_PORTS
@@ -234,15 +236,24 @@ class _ApiGateways:
         self._starter = starter
         self._module = plugins.gateway_of(api)
         """The module that a gateway's process runs."""
+        self._foreign_python = ""
+        """The interpreter of the other installation that runs the gateways, if there is one."""
         self._variables = {"GRPC_VERBOSITY": os.environ.get("GRPC_VERBOSITY", "NONE")}
         """Additions to a gateway's environment. They silence gRPC's own log, unless the user asks for it."""
         self._view: View | None = None
         self._published = Published()
         """What the file of ports, which clients read, says now."""
 
-    def open(self) -> None:
-        """Have the gateway's code loaded in advance, so that a gateway later starts within milliseconds."""
-        self._starter.preload(self._module, self._run_dir, self._variables)
+    def open(self, installation: Installation | None) -> None:
+        """Have the gateway's code loaded in advance, so that a gateway later starts within milliseconds.
+
+        With an `installation`, that one runs the gateways instead of this one.
+        """
+        if installation is not None:
+            self._module = installation.name_of(self._module)
+            self._foreign_python = installation.python
+            say(f"the {self.api} gateways use the libraries of {installation.python}")
+        self._starter.preload(self._module, self._run_dir, self._variables, installation)
 
     def step(
         self, nodes: Mapping[int, NodeProcess], frame: ClusterFrame, ready: Container[object]
@@ -342,7 +353,14 @@ class _ApiGateways:
             # stdin is the channel, stdout is ours, and stderr is a pipe from which `Child` learns the cause of a crash.
             streams = (theirs.fileno(), 1, subprocess.PIPE)
             name = f"{self.api}-n{node.node}"
-            launch = Launch(self._module, arguments, streams, variables=self._variables, name=name)
+            launch = Launch(
+                self._module,
+                arguments,
+                streams,
+                variables=self._variables,
+                name=name,
+                foreign_python=self._foreign_python,
+            )
             child = self._starter.start(launch)
             undo.pop_all()  # it has started, so keep our end open
         ours.setblocking(False)
@@ -412,10 +430,10 @@ class Gateways:
         self._eager_until = 0.0
         """The monotonic time until which `are_eager` is true."""
 
-    def open(self) -> None:
-        """Prepare the start of the gateways. `step` starts them."""
+    def open(self, installations: Mapping[Api, Installation]) -> None:
+        """Prepare the start of the gateways. `step` starts them, in this installation unless `installations` has their API."""
         for api_gateways in self._apis:
-            api_gateways.open()
+            api_gateways.open(installations.get(api_gateways.api))
 
     @property
     def failures(self) -> dict[str, str]:

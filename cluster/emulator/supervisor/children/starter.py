@@ -23,8 +23,9 @@ import msgspec
 import psutil
 
 from cluster.emulator.supervisor.children.child import Child
-from cluster.emulator.supervisor.children.environment import module_environment
+from cluster.emulator.supervisor.children.environment import foreign_environment, module_environment
 from cluster.emulator.supervisor.children.forker import Launch, serve
+from cluster.emulator.supervisor.children.installation import Installation
 from node.console import say
 from node.system.orphans import (
     Watchdog,
@@ -116,17 +117,28 @@ class Starter:
         self._has_adopted = self._reaps_orphans = kernel_ends_orphans()
         adopt_orphans()
 
-    def preload(self, module: str, run_dir: Path, variables: Mapping[str, str]) -> None:
+    def preload(
+        self,
+        module: str,
+        run_dir: Path,
+        variables: Mapping[str, str],
+        installation: Installation | None = None,
+    ) -> None:
         """Start a separate forker for a module whose imports are slow, and which the other children must not load.
 
-        `variables` are added to its environment. Only Linux has forkers, so elsewhere this does nothing.
+        `variables` are added to its environment. With an `installation`, the forker runs there, and `module` is the name
+        that it has there. Only Linux has forkers, so elsewhere this does nothing.
         """
         if kernel_ends_orphans():
             ours, theirs = socket.socketpair(type=socket.SOCK_DGRAM)
             with theirs:
                 arguments = module, str(run_dir), str(os.getpid())
                 launch = Launch(
-                    _PRELOAD_MODULE, arguments, streams=(theirs.fileno(), 1, 2), variables=variables
+                    installation.name_of(_PRELOAD_MODULE) if installation else _PRELOAD_MODULE,
+                    arguments,
+                    streams=(theirs.fileno(), 1, 2),
+                    variables=variables,
+                    foreign_python=installation.python if installation else "",
                 )
                 self._forkers[module] = _Forker(self.start(launch), ours, is_loading=True)
 
@@ -155,7 +167,9 @@ class Starter:
 
     def _fork(self, launch: Launch) -> int | None:
         """Start a process through the module's own forker, or else the general one. Return its pid, or None."""
-        for module in (launch.module, _ANY_MODULE):
+        # The general forker is a copy of this process, so it would import our libraries and not another installation's.
+        modules = [launch.module] if launch.foreign_python else [launch.module, _ANY_MODULE]
+        for module in modules:
             forker = self._forkers.get(module)
             if forker is not None and not forker.is_loading:
                 self._has_adopted = True
@@ -173,13 +187,16 @@ class Starter:
     def _spawn(self, launch: Launch) -> int:
         """Start a process as a new interpreter, and return its pid."""
         stdin, stdout, stderr = launch.streams
+        environment = (
+            foreign_environment() if launch.foreign_python else module_environment(launch.paths)
+        )
         process = subprocess.Popen(
             launch.command,
             stdin=stdin,
             stdout=stdout,
             stderr=stderr,
             cwd="/",
-            env=module_environment(launch.paths) | dict(launch.variables),
+            env=environment | dict(launch.variables),
             pass_fds=launch.kept,
         )
         process.returncode = 0  # `Child` reaps it, so Popen must not

@@ -10,6 +10,7 @@ from cluster.client.store import Store
 from cluster.client.types import FOLLOWER, ClientError, Range
 from cluster.common.exits import CommandError
 from cluster.emulator.local import LocalCluster, node_error
+from cluster.emulator.spec import require_kafka_client
 from cluster.emulator.status.frames import ClusterFrame
 from cluster.emulator.status.states import ProcessState
 from cluster.emulator.status.tables import headline, obstacles
@@ -62,7 +63,8 @@ class BuiltInInspector(Inspector):
     def connect(self) -> Transport:
         """See `Inspector`."""
         api = self.evidence.scenario.workload.api
-        if api == "kafka":  # its library is an extra
+        if api == "kafka":
+            require_kafka_client("a workload with Kafka's API")
             from cluster.testing.chaos.play.kafka_client import KafkaTransport
 
             return KafkaTransport(self.cluster)

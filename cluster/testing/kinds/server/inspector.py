@@ -8,6 +8,7 @@ from typing import override
 
 from cluster.common.exits import CommandError, WaitTimeoutError
 from cluster.emulator.local import LocalCluster, node_error
+from cluster.emulator.spec import require_kafka_client
 from cluster.emulator.status import kafka
 from cluster.emulator.status.frames import ClusterFrame
 from cluster.emulator.status.servers import title_of, why_not_ready
@@ -86,7 +87,8 @@ class ServerInspector(Inspector):
     @override
     def connect(self) -> Transport:
         """See `Inspector`."""
-        if self.cluster.spec.kafka:  # its library is an extra
+        if self.cluster.spec.kafka:
+            require_kafka_client("a workload with Kafka's API")
             from cluster.testing.chaos.play.kafka_client import KafkaTransport
 
             return KafkaTransport(self.cluster)
