@@ -13,10 +13,12 @@ import tempfile
 import time
 from collections.abc import Callable, Iterable
 from dataclasses import asdict, dataclass
+from functools import partial
 from pathlib import Path
 from typing import Any, Final, Literal
 
 from cluster.common.exits import CommandError
+from cluster.common.files.endpoints import APIS, Api
 from cluster.common.files.paths import (
     check_socket_paths,
     control_path,
@@ -138,9 +140,29 @@ def _versions(name: str, _: Path) -> Diagnosis:
     if not wrong:
         return Diagnosis(name, "fit", "all installed libraries have supported versions")
     found = [error.problem for error in wrong.values()]
-    remedies = [error.remedy for error in wrong.values()]
+    remedies = [_remedy_for(extra, error) for extra, error in wrong.items()]
     verdict: Verdict = "unfit" if extras.CORE in wrong else "unusual"
     return Diagnosis(name, verdict, "; ".join(dict.fromkeys(found)), "; ".join(remedies))
+
+
+def _remedy_for(extra: str, error: extras.ExtraError) -> str:
+    if extra in APIS:
+        return f"for the {extra} gateways, see their own check; for other uses, {error.remedy}"
+    return error.remedy
+
+
+def _gateways(api: Api, name: str, _: Path) -> Diagnosis:
+    """Find the libraries of an API's gateways, as a cluster's start does. An extra that is not installed is no fault."""
+    from cluster.emulator.supervisor.children.gateway_libraries import installation_for
+
+    try:
+        other = installation_for(api, install=False)
+    except extras.ExtraError as error:
+        if error.is_missing:
+            return Diagnosis(name, "fit", f"optional; {error.problem}")
+        return Diagnosis(name, "unusual", f"cannot start: {error.problem}", error.remedy)
+    owner = f"a separate installation ({other.python})" if other else "this installation"
+    return Diagnosis(name, "fit", f"use the libraries of {owner}")
 
 
 def _badger(name: str, _: Path) -> Diagnosis:
@@ -301,6 +323,7 @@ CHECKS: Final[dict[str, Callable[[str, Path], Diagnosis]]] = {
     "packets": _packets,
     "libraries": _libraries,
     "versions": _versions,
+    **{f"{api} gateways": partial(_gateways, api) for api in APIS},
     "engine badger": _badger,
     "ipc": _ipc,
     "prctl": _prctl,

@@ -10,6 +10,7 @@ from cluster.operate import doctor
 from cluster.operate.doctor import CHECKS, Diagnosis, document, examine
 from dashboard.cli.main import main
 from node.system.sockets import SOCKET_PATH_BYTES_MAX
+from tests.support.other_installations import fake_command, pin_project
 from wal.common import extras
 
 
@@ -45,6 +46,22 @@ def test_libraries_are_compared_with_their_bounds(extra, package, verdict, tmp_p
     if verdict != "fit":
         assert found.found.startswith(package)
         assert f"{package}>=999" in found.remedy
+
+
+@pytest.mark.process
+def test_the_check_of_the_gateways_names_the_installation_whose_libraries_they_use(
+    tmp_path, monkeypatch
+):
+    assert finding("kafka gateways", tmp_path).found == "use the libraries of this installation"
+    pin_project(tmp_path, monkeypatch)
+    clash = finding("kafka gateways", tmp_path)
+    assert clash.verdict == "unusual"
+    assert clash.found.startswith("cannot start: kafka-python 2.2.15 is installed")
+    assert "pipx install" in clash.remedy
+    fake_command(tmp_path / "pipx", monkeypatch)
+    served = finding("kafka gateways", tmp_path)
+    assert (served.verdict, served.remedy) == ("fit", "")
+    assert f"a separate installation ({tmp_path}/pipx/python)" in served.found
 
 
 def test_the_fsync_probe_reports_what_it_measured(tmp_path):
