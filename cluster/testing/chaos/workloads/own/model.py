@@ -5,14 +5,13 @@ two objects are the same state if their attributes are equal. Every step is comp
 """
 
 import copy
-import inspect
-from annotationlib import Format
 from collections import deque
 from collections.abc import Hashable, Mapping, MutableMapping, MutableSequence, MutableSet, Sequence
 from dataclasses import dataclass, field
 from functools import lru_cache
 from typing import Any, ClassVar, Final, override
 
+from cluster.kinds.server.clients.runner import Passing, method_layers, passing_by_name
 from cluster.testing.chaos.workloads.own.file import WorkloadFile
 from cluster.testing.check.formats.values import exact, freeze, thaw
 from cluster.testing.check.history import FINAL, Operation, Status, shown
@@ -49,7 +48,7 @@ def check_model(
 ) -> None:
     """Raise `WorkloadFileError` unless the model has a method that takes a request."""
     kind, fields = request["type"], tuple(name for name in request if name != "type")
-    if not _takes(model, kind.replace("-", "_"), fields):
+    if _passing(model, kind.replace("-", "_"), fields) is None:
         head = f"def {kind.replace('-', '_')}({', '.join(('self', *fields))})"
         raise file.mistake(line, f"Model has no method for this {kind}; it needs: {head}")
 
@@ -61,7 +60,7 @@ def unchanging_types(model: type, requests: Sequence[Mapping[str, Any]]) -> set[
         instance = model()
         for request in requests:
             before, fields = _comparable(_attributes(instance)), copy.deepcopy(dict(request))
-            getattr(instance, fields.pop("type").replace("-", "_"))(**fields)
+            _answer(instance, fields.pop("type").replace("-", "_"), fields)
             if _comparable(_attributes(instance)) != before:
                 changing.add(request["type"])
     except Exception, SystemExit:  # the user's code may raise anything
@@ -70,15 +69,24 @@ def unchanging_types(model: type, requests: Sequence[Mapping[str, Any]]) -> set[
 
 
 @lru_cache(maxsize=256)
-def _takes(model: type, name: str, fields: tuple[str, ...]) -> bool:
-    own = [None] if inspect.isfunction(inspect.getattr_static(model, name, None)) else []
+def _passing(model: type, name: str, fields: tuple[str, ...]) -> Passing | None:
+    """Return how a method gets these fields by their names; None if it does not take them."""
+    layers = method_layers(model, name)
+    if not layers:
+        return None
+    passing = passing_by_name(layers, {x: x for x in fields})
     try:
-        inspect.signature(getattr(model, name), annotation_format=Format.STRING).bind(
-            *own, **dict.fromkeys(fields)
-        )
-    except AttributeError, TypeError, ValueError:
-        return False
-    return True
+        layers[-1].signature.bind(*passing.by_position, **passing.by_keyword)
+    except TypeError:
+        return None
+    return passing
+
+
+def _answer(instance: object, name: str, fields: Mapping[str, Any]) -> object:
+    model: type = type(instance)
+    passing = _passing(model, name, tuple(fields))
+    assert passing is not None, "`check_model` has accepted the request"
+    return passing.call(getattr(instance, name), fields)
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -180,22 +188,28 @@ class _OwnModel(Model):
         self._repeats -= 1
         if self._repeats >= 0 and found != self._call(state, name, fields):
             raise self.file.mistake(
-                self.file.line_of(getattr(self.own, name)),
+                self._line_of(name),
                 f"Model.{name} gave two results for the same state and request; a model keeps all"
                 " its state in self, and makes no choices; if several answers are correct, write a function judge(operations)",
             )
         return found
 
     def _call(self, state: _State, name: str, fields: Hashable) -> tuple[_State, Hashable]:
-        line = self.file.line_of(getattr(self.own, name))
+        line = self._line_of(name)
         with self.file.running("the copy of a Model", self._line):
             instance = copy.deepcopy(state.instance)
         with self.file.running(f"Model.{name}", line):
-            answer = getattr(instance, name)(**thaw(fields) or {})
+            answer = _answer(instance, name, thaw(fields) or {})
         answer = self.file.as_json(answer, line, f"the answer of Model.{name}")
         with self.file.running("the comparison of two objects of Model", line):
             after = self._state(instance)
         return state if after == state else after, exact(freeze(answer))
+
+    def _line_of(self, name: str) -> int | None:
+        try:
+            return self.file.line_of(getattr(self.own, name))
+        except Exception:  # the `__get__` of a decorator may need an object
+            return None
 
     @staticmethod
     def _state(instance: object) -> _State:

@@ -246,6 +246,20 @@ def test_a_mistake_is_reported_with_its_file_and_line(tmp_path, source, message)
         run(tmp_path, source)
 
 
+@pytest.mark.parametrize("decorator", ["cache", "singledispatchmethod", "partialmethod", "logged"])
+def test_a_method_of_a_model_may_have_a_decorator(tmp_path, decorator):
+    source = f"""
+from functools import cache, partialmethod, singledispatchmethod, wraps
+def logged(f): return wraps(f)(lambda *args: f(*args))
+def requests(client): yield {{"type": "subtract", "a": 3, "b": 2}}
+class Model:
+    @{decorator}
+    def subtract(self, b, a): return a - b
+"""
+    assert run(tmp_path, source)[0] != "fail"
+    assert run(tmp_path, source, lambda *_, **__: {"value": -1})[0] == "fail"
+
+
 def test_a_seed_gives_one_history_although_the_file_has_global_state(tmp_path):
     path = tmp_path / "mine.py"
     request = '{"type": "a", "n": next(numbers), "x": client.random.random()}'
