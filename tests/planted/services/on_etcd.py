@@ -10,12 +10,13 @@ import json
 import os
 import signal
 import sys
-import time
+import threading
 from pathlib import Path
 
 JOBS = {"jobs/a": 10, "jobs/b": 20}
 RUNS = Path("runs.txt")
 COPY = os.environ.get("RAFTDECK_COPY", "")
+pause = threading.Event().wait
 
 
 def encoded(text):
@@ -100,7 +101,7 @@ def add_up(*, is_fixed):
             with contextlib.suppress(OSError):
                 txn([{"key": encoded("lock"), "target": "LEASE", "lease": lease}], delete("lock"))
                 break
-            time.sleep(0.1)
+            pause(0.1)
 
 
 def schedule(*, is_fixed):
@@ -115,13 +116,13 @@ def schedule(*, is_fixed):
 def serve(turn, *, is_fixed):
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))
     if turn is schedule:
-        time.sleep(int(COPY) - 1)  # so the copies never meet by chance
+        pause(int(COPY) - 1)  # so the copies never meet by chance
     while True:
         try:
             turn(is_fixed=is_fixed)
         except OSError as error:
             print("will try again:", error, flush=True)
-        time.sleep(0.2)
+        pause(0.2)
 
 
 def outcome(turn):

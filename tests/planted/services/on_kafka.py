@@ -7,7 +7,7 @@ import os
 import signal
 import sqlite3
 import sys
-import time
+import threading
 
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 
@@ -21,6 +21,7 @@ OF_GROUP = CONFIG | {
 SQL = sqlite3.connect("shop.db", autocommit=True, timeout=30)
 SQL.execute("pragma synchronous = off")
 STOPPING = []
+pause = threading.Event().wait
 
 
 def consume(handle):
@@ -82,7 +83,7 @@ def relay(*, is_fixed):
                 sys.exit("the broker has refused a row")
             SQL.execute("update outbox set sent = 1 where id = ?", [payment])
             producer.flush()
-        time.sleep(0.1)
+        pause(0.1)
 
 
 def setup(service):

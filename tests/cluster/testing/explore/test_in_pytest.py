@@ -372,3 +372,14 @@ def test_a_test_that_cannot_pass_says_why(tmp_path, case):
 def test_a_cluster_that_no_test_can_repeat_refuses_to_explore(tmp_path):
     with Deck(tmp_path).etcd(1) as cluster, pytest.raises(UsageError, match="run --explore"):
         cluster.explore()
+
+
+@pytest.mark.long(10)
+def test_a_service_that_never_finishes_ends_the_first_run_with_its_last_output(tmp_path):
+    source = """
+def test_it(etcd):
+    with etcd.explore(time_limit_s=3), etcd.service("echo no such topic; sleep 600"):
+        threading.Event().wait()
+"""
+    text = pytest_of(tmp_path, source)
+    assert re.search("did not end within 3 s.*copy 1: no such topic.*1 failed", text, re.S)

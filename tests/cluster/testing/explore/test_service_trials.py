@@ -111,7 +111,7 @@ def test_a_fenced_write_is_work_although_the_idle_loop_has_the_same_first_key():
     block = [request("Txn lock", at_s) for at_s in range(40)]
     block[5].ranges += request("Put sum").ranges
     found = plan(*block, copies=2, idle=[(7, 40)])
-    assert {"crash all Txn --key sum --nth 1", "race all Txn --key sum --nth 1"} <= set(
+    assert {"crash all Txn --key sum --nth 1", "race all Txn --key sum --nth 1 --quiet 2s"} <= set(
         lines(found, "crash", "race")
     )
 

@@ -1,10 +1,14 @@
 """`LocalCluster.service` in an ordinary test, and the faults that name its requests."""
 
+import asyncio
 import base64
 import json
+import math
+import os
 import signal
+import subprocess
 import sys
-import time
+import threading
 from pathlib import Path
 from urllib.request import urlopen
 
@@ -12,9 +16,12 @@ import psutil
 import pytest
 
 from cluster.common.exits import OperationFailedError, UsageError
+from cluster.common.files.copies import CopyTable, Entry, Incarnation, ServiceFiles, Sighting
 from cluster.testing.chaos.evidence.record import REPORT
 from cluster.testing.fixture import Deck
+from cluster.testing.service.dead_leases import DeadLeases
 from tests.support.children import child_process
+from tests.support.paths import ROOT
 from tests.support.waiting import has_ended, until
 
 pytestmark = pytest.mark.process
@@ -112,7 +119,7 @@ def test_a_copy_that_is_killed_at_a_request_starts_again_and_the_report_shows_it
     ],
 )
 def test_a_signal_comes_while_the_request_is_in_flight(
-    etcd, program, notes, verb, options, expected
+    etcd, program, notes, *, verb, options, expected
 ):
     getattr(etcd.client, verb)("all", "Put", **options)
     with etcd.service(program):
@@ -159,8 +166,80 @@ def test_the_requests_of_the_test_get_no_fault_while_a_service_runs(etcd, progra
 def test_a_service_that_keeps_crashing_interrupts_the_test_with_its_last_output(etcd):
     words = "copy 1 keeps crashing: it exited with 7\n.*copy 1: no table"
     with pytest.raises(OperationFailedError, match=words), etcd.service("echo no table; exit 7"):
-        time.sleep(200)
+        threading.Event().wait(200)
+
+
+@pytest.mark.long(10)
+def test_it_also_interrupts_an_event_loop_and_leaves_the_signal_as_it_was(deck):
+    async def wait(etcd):
+        async with etcd.service("exit 7"):
+            await asyncio.Event().wait()
+
+    with pytest.raises(OperationFailedError, match="keeps crashing"), deck.etcd(1) as etcd:
+        asyncio.run(wait(etcd))
     assert signal.getsignal(signal.SIGUSR2) is signal.SIG_DFL
+
+
+@pytest.mark.long(10)
+def test_an_outage_keeps_only_the_service_from_the_nodes(etcd, program, notes):
+    etcd.client.before("all", "Put", "cut")
+    with etcd.service(program):
+        until(lambda: call(etcd, "kv/range", key="YQ==").get("kvs"))
+    assert notes() == ["1:put", "1:term"]
+    assert any(x.action == "client-cut" and x.strikes for x in etcd.faults())
+
+
+@pytest.mark.long(10)
+def test_a_dead_copys_lease_expires_early_but_only_after_its_successor_has_called(etcd):
+    dead, alive = (int(call(etcd, "lease/grant", TTL=100)["ID"]) for _ in "ab")
+    files, clock, looks = ServiceFiles(etcd.run_dir), [0.0], []
+    successor, other = Incarnation(1, 3), Incarnation(2, 2)
+    files.publish(CopyTable((Entry(successor, 0, is_running=False), Entry(other, os.getpid()))))
+    files.add(Sighting(Incarnation(1, 1), dead, 100))
+    files.add(Sighting(other, alive, 100))
+
+    def now():
+        looks.append(clock[0])
+        return clock[0]
+
+    def advance(to_s):
+        clock[0], seen = to_s, len(looks)
+        until(lambda: len(looks) > seen + 4)
+
+    with DeadLeases(files, etcd.endpoints(), now, calm_s=1) as leases:
+        advance(0)
+        advance(6)
+        assert leases.gone_s()[1] == math.inf
+        files.add(Sighting(successor))
+        advance(6)
+        clock[0] = 6 + 100 / 20
+        until(lambda: leases.gone_s()[1] == 11)
+    files.remove()
+    assert [int(x["ID"]) for x in call(etcd, "lease/leases")["leases"]] == [alive]
+
+
+@pytest.mark.long(30)
+def test_a_paused_consumer_is_evicted_and_the_other_copy_takes_over(deck, tmp_path, monkeypatch):
+    def role(name):
+        return [
+            sys.executable,
+            ROOT / "tests/planted/services/on_kafka.py",
+            name,
+            "remember",
+            "buggy",
+        ]
+
+    monkeypatch.chdir(tmp_path)
+    with deck.kafka(1, realistic=False) as kafka:
+        monkeypatch.setenv("KAFKA_BOOTSTRAP_SERVERS", kafka.kafka_bootstrap())
+        subprocess.run(role("setup"), check=True)
+        kafka.client.pause("all", "Fetch")
+        with kafka.service(role("serve"), copies=2):
+            until(lambda: not subprocess.run(role("until"), check=False).returncode)
+        assert [x.strikes for x in kafka.faults() if x.action == "client-evict"] == [1]
+    commits = [x for x in deck.results[0].evidence.requests if x.method == "OffsetCommit"]
+    (paused,) = (x.copy for x in deck.results[0].evidence.requests if x.fault)
+    assert (commits[0].copy, commits[0].is_ok) == (3 - paused, True)
 
 
 @pytest.mark.long(3)
