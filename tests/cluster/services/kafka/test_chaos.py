@@ -187,7 +187,8 @@ def test_kcat_loses_nothing_and_writes_nothing_twice(shaken, home):
         ]
         command = [*kcat, "-P", "-t", "in", "-K", ":", "-X", "enable.idempotence=true"]
         plain = stack.enter_context(running(command, stdin=subprocess.PIPE, text=True))
-        while not over.wait(PAUSE_S):
+        # The faults can keep a member from its first record until they are over.
+        while not over.wait(PAUSE_S) or members[0].returncode is None:
             lines = "".join(f"{n}:{n}\n" for n in range(sent, sent + 100))
             print(lines, end="", file=plain.stdin, flush=True)
             atomic = [*kcat, "-P", "-t", "out", "-K", ":", "-X", "transactional.id=kcat"]
@@ -198,6 +199,7 @@ def test_kcat_loses_nothing_and_writes_nothing_twice(shaken, home):
             sent += 100
             if all(path.stat().st_size for path in paths):
                 members[0].kill()
+                members[0].wait()
         plain.communicate(timeout=WAIT_S)
         assert (plain.returncode, members[0].poll()) == (0, -9)
         cluster.wait_for(
