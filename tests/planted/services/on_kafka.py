@@ -36,8 +36,11 @@ def consume(handle):
     with Consumer(OF_GROUP) as consumer:
         consumer.subscribe(["payments"])
         while not STOPPING:
-            if (record := consumer.poll(0.1)) is not None and not record.error():
-                handle(record.value().decode(), commit)
+            if (record := consumer.poll(0.1)) is None:
+                continue
+            if record.error():  # after a failed OffsetFetch, librdkafka would never read again
+                sys.exit(str(record.error()))
+            handle(record.value().decode(), commit)
 
 
 def book_once(payment):
