@@ -147,7 +147,7 @@ def _versions(name: str, _: Path) -> Diagnosis:
 
 def _remedy_for(extra: str, error: extras.ExtraError) -> str:
     if extra in APIS:
-        return f"for the {extra} gateways, see their own check; for other uses, {error.remedy}"
+        return f"the {extra} gateways have their own check; only raftdeck's own clients need more: {error.remedy}"
     return error.remedy
 
 

@@ -154,7 +154,7 @@ OPTIONS: Final[Mapping[str, Option]] = {
     "nth": Option("--nth", "N", "Begin with this request among those that fit, and wait up to an hour for it. [1]", (1, 1_000_000)),
     "reset_ms": Option("--reset", "TIME", "Reset the connection so long after the reply was lost. [never]", (0, NUMBERS["for_ms"][1])),
     "lease": Option("--lease", "N", "Let only one lease expire: 1 is the one with the oldest key. [all]", (1, 1_000_000)),
-    "quiet_ms": Option("--quiet", "TIME", "Go on when the other clients have been idle for this time. [1s]", (1, 60_000)),
+    "quiet_ms": Option("--quiet", "TIME", "Go on when the other clients have been idle for this time.", (1, 60_000)),
     "copy": Option("--copy", "N", "Only this copy of the service. [any]", (1, COPIES_MAX)),
     "applied": Option("--applied", "FLAG", "Send the signal after the request is applied, and before its reply."),
     "brief": Option("--brief", "FLAG", "Skip the wait for a new leader after kill or isolate."),

@@ -120,6 +120,10 @@ def _is_write(x: Situation) -> bool:
     return "write" in x.request.access
 
 
+def _is_read(x: Situation) -> bool:
+    return not _is_write(x)
+
+
 def _has_effect(x: Situation) -> bool:
     """It stores something, or brings the program records."""
     return _is_write(x) or x.request.outcome == WITH_RECORDS
@@ -381,10 +385,14 @@ _CHANGING_COORDINATORS: Final = (
     "AddOffsetsToTxn",
 )
 _KILLED: Final = "the kernel runs out of memory, or the machine fails"
+_SLOW: Final = "any request can be slow"
 _DEPLOYED: Final = "a deployment replaces the process"
 _FROZEN: Final = "a garbage collection, swapping, or a virtual machine that migrates"
 
 SERVICE: Final = (
+    # It comes first, because after a restart the copies may race by chance, and that failure would not repeat.
+    Outcome(("race",), _ON_DATA, "race", {}, when=(_has_rivals, _is_write),
+            source=_SLOW),
     Outcome(("crash",), _WITH_EFFECTS, "crash", {}, when=(_is_service, _has_effect),
             source=_KILLED),
     Outcome(("crash",), _WITH_EFFECTS, "crash", {"applied": 1}, when=(_is_service, _is_write, _is_answered),
@@ -400,8 +408,8 @@ SERVICE: Final = (
             source=_DEPLOYED),
     Outcome(("crash",), _CHANGING_COORDINATORS, "crash", {"applied": 1}, when=(_is_service, _is_answered),
             source=_KILLED),
-    Outcome(("race",), _ON_DATA, "race", {}, when=(_has_rivals,), cost=Cost.SLOW,
-            source="any request can be slow"),
+    Outcome(("race",), _ON_DATA, "race", {}, when=(_has_rivals, _is_read), cost=Cost.SLOW,
+            source=_SLOW),
     Outcome(("pause", "expire-lease"), _OF_ETCD, "pause", {}, when=(_is_service, _has_lease, _is_answered), cost=Cost.SLOW,
             source=_FROZEN),
     Outcome(("pause", "evict", "rebalance"), _WRITES_AND_FETCH, "pause", {}, when=(_is_service, _is_in_group, _is_answered),

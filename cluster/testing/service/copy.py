@@ -139,6 +139,8 @@ class Copy(Closing):
         self._table.end_incarnation(self.record.number)
         incarnation = self.record.incarnations[-1]
         incarnation.ending = judges.describe(ending)
+        if self._is_terminated.is_set():
+            incarnation.ending += " at the end of the run"
         incarnation.has_failed = ending.code != 0
         incarnation.ended_s = round(self._run.now(), 3)
         if not incarnation.has_failed or incarnation.ended_s - incarnation.began_s > _STEADY_S:

@@ -67,7 +67,7 @@ GROUPS: Final[Mapping[str, Mapping[str, str]]] = {
     },
     "run": {
         COMMON: "--etcd --kafka --explore --nemesis --nodes --timeout --seed --repeat",
-        "With --explore": "--setup --check --without --fault --keep-going",
+        "With --explore": "--setup --until --copies --check --without --fault --keep-going",
         "Faults": f"{_FAULTS} --scenario --seconds",
         "The gateways": "--realistic --failover-ms --strict --registry --kafka-partitions --kafka-dead-brokers --engine --open-to",
         **_SERVER,

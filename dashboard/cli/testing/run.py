@@ -121,7 +121,7 @@ _explore_options: Final = all_of(
         "--check",
         default="",
         metavar="LINE",
-        help="A shell command that checks each run. It gets the command's output on stdin, and $RAFTDECK_EXIT_CODE. [the command must exit with 0]",
+        help="A shell command that checks each run. It gets the command's output on stdin, and $RAFTDECK_EXIT_CODE. [the command must exit with 0, or the service reach --until]",
     ),
     click.option(
         "--without",

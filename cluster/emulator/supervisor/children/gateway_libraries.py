@@ -136,6 +136,7 @@ def _refusal(api: Api, own_error: extras.ExtraError, reasons: list[str]) -> extr
     remedy = (
         f"the {api} gateways can take their libraries from a separate installation on PATH\n"
         f"  to keep your versions, run: {extras.separate_install_command(APIS)}\n"
+        "  (if you have done that, put it on PATH: pipx ensurepath)\n"
         f"  to replace them, {own_error.remedy}"
     )
     return extras.ExtraError(problem, remedy, is_missing=False)

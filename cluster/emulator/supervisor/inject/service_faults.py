@@ -19,6 +19,7 @@ from cluster.emulator.supervisor.operations import Operation
 from cluster.external.proxy.client_rules import REBALANCED, REBALANCING, Tally
 from node.system.family import Family
 
+_NO_SERVICE: Final = "no service has run yet; only a test starts one, with cluster.service()"
 _HEAD_START_S: Final = 0.1
 """A program that does not wait for its request gets so far ahead of it, before it is killed."""
 _REACTION_S: Final = 0.3
@@ -81,16 +82,26 @@ def race(faults: Faults, fault: Running) -> Operation[None]:
 
 def _await_sender(faults: Faults, fault: Running) -> Operation[Entry | None]:
     """Wait until a gateway holds the request, and return its copy. None if it has none, or the fault ends first."""
-    held = Tally.of_held(faults.run_dir, fault.number)
+    held, files = Tally.of_held(faults.run_dir, fault.number), ServiceFiles(faults.run_dir)
+    assert fault.client_rule is not None
+    if fault.client_rule.needs_service:
+        fault.notes.append(_NO_SERVICE)
+
+    def is_held() -> bool:
+        copies = held.marks()
+        if _NO_SERVICE in fault.notes and (copies or files.table()):
+            fault.notes.remove(_NO_SERVICE)
+        return bool(copies)
+
     if fault.option("applied"):
         # `Running.hold` looks only ten times a second, and a program that does not wait would be far ahead.
         fault.stands = True
-        yield from _wait(fault, lambda: bool(held.marks()), math.inf)
+        yield from _wait(fault, is_held, math.inf)
     else:
-        yield from fault.hold(lambda: bool(held.marks()))
+        yield from fault.hold(is_held)
     if not (copies := held.marks()):
         return None
-    table = ServiceFiles(faults.run_dir).table()
+    table = files.table()
     sender = table.entry_of(copies[0]) if table else None
     if sender is not None:
         fault.notes.append(f"copy {sender.incarnation.copy}")

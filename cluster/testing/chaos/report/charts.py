@@ -20,6 +20,7 @@ from cluster.common.html.axis import (
     round_step,
 )
 from cluster.common.html.page import Element, element
+from cluster.emulator.faults.apis import OF_SERVICES
 from cluster.emulator.faults.table import ACTIONS_BY_NAME
 from cluster.emulator.kind.declared import DECLARED
 from cluster.emulator.status.faults import without_duration
@@ -47,6 +48,7 @@ BANDS_MAX: Final = 100
 _TOOLTIP_LINES: Final = 10
 _MARKS_MAX: Final = 150
 """In one track, so that a mark is wide enough to point at."""
+_OF_COPIES: Final = tuple(f"client {word}" for word in (*OF_SERVICES, "pause"))
 _SUPERVISOR: Final = "supervisor"
 _LINES: Final = ("first", "second", "third", "fourth", "fifth", "sixth")
 
@@ -340,7 +342,10 @@ def setting_of_run(result: JudgedResult) -> Setting:
         begin, text = at(fault.began_unix_ms), without_duration(fault.text)
         end = max(begin, seconds if fault.ended_unix_ms is None else at(fault.ended_unix_ms))
         caption, group = " ".join(text.split()[1:3]), ACTIONS_BY_NAME[fault.action].group
-        if fault.action == DECLARED:
+        if ACTIONS_BY_NAME[fault.action].command in _OF_COPIES:  # it hits a request, and no node
+            _, word, _, request, *_ = text.split()
+            caption = f"{word} at a {request}"
+        elif fault.action == DECLARED:
             caption = f"{nemesis_of(fault)} {evidence.names.join(fault.nodes)}"
         faults.append(FaultSpan(begin, end, text, caption, group, fault.proof, bool(fault.strikes)))
 

@@ -18,7 +18,7 @@ import pytest
 from cluster.common.exits import OperationFailedError, UsageError
 from cluster.common.files.copies import CopyTable, Entry, Incarnation, ServiceFiles, Sighting
 from cluster.testing.chaos.evidence.record import REPORT
-from cluster.testing.fixture import Deck
+from cluster.testing.fixture import Deck, VerdictError
 from cluster.testing.service.dead_leases import DeadLeases
 from tests.support.children import child_process
 from tests.support.paths import ROOT
@@ -240,6 +240,13 @@ def test_a_paused_consumer_is_evicted_and_the_other_copy_takes_over(deck, tmp_pa
     commits = [x for x in deck.results[0].evidence.requests if x.method == "OffsetCommit"]
     (paused,) = (x.copy for x in deck.results[0].evidence.requests if x.fault)
     assert (commits[0].copy, commits[0].is_ok) == (3 - paused, True)
+
+
+@pytest.mark.long(10)
+def test_a_crash_without_a_service_hits_nobody_and_says_why(deck):
+    with pytest.raises(VerdictError, match="no service has run"), deck.etcd(1) as etcd:  # noqa: PT012
+        etcd.client.crash("all", "Put")
+        assert "header" in call(etcd, "kv/put", key="YQ==")
 
 
 @pytest.mark.long(3)
