@@ -936,7 +936,7 @@ class ClientVerbs(ConnectingVerbs["Client"]):
             brief: bool = ...,
             seed: int | None = None,
         ) -> ActionResult:
-            """Hold one request while another fault begins. The events kill, isolate and move hit the node that has the request; with etcd, it first becomes the leader. The event cut keeps clients from all nodes for as long as a failover takes."""
+            """Hold one request while another fault begins. The events kill, isolate and move hit the node that has the request; with etcd, it first becomes the leader. After expire-lease, --quiet is 1s by default. The event cut keeps clients from all nodes for as long as a failover takes."""
 
         def pause(
             self,
@@ -967,7 +967,7 @@ class ClientVerbs(ConnectingVerbs["Client"]):
             copy: int | str = ...,
             seed: int | None = None,
         ) -> ActionResult:
-            """Kill a copy of the test's service with SIGKILL at one request, which is then not applied. The copy starts again."""
+            """Kill a copy of a test's service at one request. That is not applied, unless you give --applied. The copy starts again."""
 
         def stop(
             self,
@@ -982,7 +982,7 @@ class ClientVerbs(ConnectingVerbs["Client"]):
             copy: int | str = ...,
             seed: int | None = None,
         ) -> ActionResult:
-            """Send SIGTERM to a copy of the test's service while one request is in flight. The copy starts again."""
+            """Send SIGTERM to a copy of a test's service. One of its requests is in flight meanwhile. The copy starts again."""
 
         def race(
             self,
@@ -997,7 +997,7 @@ class ClientVerbs(ConnectingVerbs["Client"]):
             quiet: Time = ...,
             seed: int | None = None,
         ) -> ActionResult:
-            """Hold one request of the test's service until its other copies have started, and have acted."""
+            """Let the other copies of a test's service overtake one request. It is held until they have started, and have acted."""
 
         def end_watch(
             self, selector: Selector, *, key: str | bytes = ..., seed: int | None = None

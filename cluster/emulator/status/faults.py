@@ -8,6 +8,10 @@ HOLD: Final = "net-hold"
 """The verb that holds messages and timers."""
 COMPACTED_AT: Final = "compacted at revision"
 """In the proof of a fault that has compacted etcd's history."""
+NO_SERVICE: Final = "no service has run yet"
+"""In the proof of a fault that only a user's service can get."""
+NO_RACE: Final = "no race: "
+"""In the proof of a `client race` that has held its request in vain. The reason follows."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

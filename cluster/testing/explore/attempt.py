@@ -1,6 +1,6 @@
 """One run of the test, as far as the exploration must remember it."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import Enum
 from pathlib import Path
@@ -20,8 +20,12 @@ class Effect(Enum):
     NOTHING_TO_HIT = "it found nothing to hit"
     TOO_EARLY = "that request came before the block"
     MISSED = "that request did not come, or did not succeed"
-    GIVEN_UP = "its client gave up the request while it was held"
+    NO_RACE = "no other copy acted before the client gave up, or within 10 s"
     NOT_INJECTED = "raftdeck could not inject it"
+
+
+IN_VAIN: Final = frozenset({Effect.MISSED, Effect.NO_RACE, Effect.NOT_INJECTED})
+"""After these, another run may do better."""
 
 
 @dataclass(slots=True)
@@ -46,6 +50,8 @@ class Attempt:
     """Whether the client waited for a lost reply until the connection was reset."""
     failure: str | None = None
     """The cause, if it has failed. Equal causes have equal texts."""
+    startups_s: Mapping[int, float] = field(default_factory=dict)
+    """How long each copy of a service took for its first request."""
     shortcuts: Sequence[str] = ()
     """What raftdeck has done besides the fault, in sentences."""
     doubts: list[str] = field(default_factory=list)

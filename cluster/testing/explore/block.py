@@ -5,17 +5,17 @@ from collections.abc import Iterator
 from typing import Final
 
 from cluster.common.exits import CommandError
-from cluster.common.files.requests import CANCELLED, LOST, Request, RequestRecord
+from cluster.common.files.requests import LOST, Request, RequestRecord
 from cluster.emulator.faults.apis import api_of
 from cluster.emulator.faults.table import EVENT_ACTIONS
 from cluster.emulator.local import LocalCluster, run_gateway_task
-from cluster.emulator.status.faults import COMPACTED_AT, FaultTruth
+from cluster.emulator.status.faults import COMPACTED_AT, NO_RACE, FaultTruth
 from cluster.testing.chaos.evidence.exploration import ExplorationRecord
 from cluster.testing.chaos.play.inspector import RECOVERY_S
 from cluster.testing.chaos.play.run import Run
 from cluster.testing.chaos.scenario.commands import Fault
 from cluster.testing.explore.attempt import NO_FAULT, Attempt, Effect
-from cluster.testing.explore.idle_loop import of_service
+from cluster.testing.explore.idle_loop import of_service, startups_s
 from cluster.testing.explore.outcomes import SILENCE_MS
 from cluster.testing.explore.plan import Observed, Trial
 from cluster.testing.service.runner import Outline
@@ -61,6 +61,7 @@ def explored_block(
         if fault is not None:
             fault.settle()
         attempt.observed = _observed(record, block_s, cluster.spec.nodes, services)
+        attempt.startups_s = startups_s(attempt.observed.block, services.starts_s)
         attempt.shortcuts = services.shortcuts
         attempt.is_cut = any(began_s < at_s < block_s[1] for at_s in record.cuts)
         if fault is not None:
@@ -116,14 +117,14 @@ class _Injection:
         """Tell what has become of it, after `settle`."""
         if self._own is None:
             return Effect.NOT_INJECTED
+        if NO_RACE in self._own.proof:
+            return Effect.NO_RACE
         if self.is_of_requests and not self._own.strikes:
             return Effect.TOO_EARLY if self._came_early(observed) else Effect.MISSED
         if self._event is None and self._event_action:
             return Effect.NOT_INJECTED
         if observed.copies and self._trial.command.verb.word == "pause":
             return Effect.STRUCK  # the copy has stood still, even if it had no lease
-        if self._trial.command.verb.word == "race":
-            return _effect_of_race(observed, self.number)
         last, command = self._event or self._own, self._trial.command
         is_compaction = "compact" in (command.verb.word, command.options.get("event"))
         if is_compaction and COMPACTED_AT not in last.proof:
@@ -136,13 +137,6 @@ class _Injection:
         count = sum(one.method == method for one in observed.earlier or ())
         is_early = method in _IN_THE_BACKGROUND and count > self._trial.earlier
         return is_early and not observed.copies
-
-
-def _effect_of_race(observed: Observed, fault: int) -> Effect:
-    if any(one.fault == fault and one.outcome == CANCELLED for one in observed.block):
-        return Effect.GIVEN_UP
-    has_rival = len({one.copy for one in observed.block}) > 1
-    return Effect.STRUCK if has_rival else Effect.NOTHING_TO_HIT
 
 
 def _event_action(command: Fault) -> str:

@@ -158,12 +158,13 @@ class Exploration:
     def _pace(self) -> Pace:
         """The runs without a fault watch the idle service for a while. The others go by what those have seen."""
         assert self._settings is not None
-        if not self.has_fault:
+        if (trial := self._attempts[-1].trial) is None:
             return Pace(linger_s=REACTION_S_MAX, limit_s=first_run_s(self._settings.time_limit_s))
         plan = self._schedule.plan
         return Pace(
             calm_s=plan.calm_s if plan and plan.calm_s else REACTION_S_MAX / 2,
             hastens_leases="expire-lease" not in self._settings.without,
+            startups_s=self._attempts[0].startups_s if trial.command.verb.word == "race" else {},
         )
 
     def abandon_block(self, error: BaseException) -> None:

@@ -1,7 +1,7 @@
 """Tells the work of a service from its idle loop, which never ends and so cannot get a fault at each request. Pure."""
 
 from collections import Counter
-from collections.abc import Sequence, Set
+from collections.abc import Mapping, Sequence, Set
 from typing import Final
 
 from msgspec.structs import replace
@@ -59,6 +59,15 @@ def idle_places(requests: Sequence[Request], kinds: Sequence[Kind], looping: Set
         elif not _is_routine(request):
             seen.clear()
     return places
+
+
+def startups_s(requests: Sequence[Request], starts_s: Mapping[int, float]) -> dict[int, float]:
+    """Return how long each copy took from its start to its first request."""
+    found: dict[int, float] = {}
+    for one in requests:
+        if one.copy in starts_s and one.method not in HOUSEKEEPING:
+            found.setdefault(one.copy, one.began_s - starts_s[one.copy])
+    return found
 
 
 def longest_gap_s(requests: Sequence[Request]) -> float:

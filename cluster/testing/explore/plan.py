@@ -168,7 +168,7 @@ def _plan_of(run: Observed, other: Observed, without: Collection[str]) -> Plan:
 
 
 def _phase(row: Outcome, count: int) -> _Phase:
-    if row.verb != "before" and row in SERVICE and count < _SERVICE_LOOP_MIN:
+    if row in SERVICE and count < _SERVICE_LOOP_MIN:
         return _Phase.SERVICE
     return _Phase.LONG_LOOP if row.cost is Cost.QUICK and count >= _LOOP_MIN else _Phase.SERVER
 

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from cluster.testing.explore import wording
-from cluster.testing.explore.attempt import Attempt, Effect
+from cluster.testing.explore.attempt import IN_VAIN, Attempt, Effect
 from cluster.testing.explore.plan import TRIES, Plan, Trial, plan_for
 
 _CONFIRMATIONS_MAX: Final = 5
@@ -33,7 +33,7 @@ def attempts_by_trial(attempts: Sequence[Attempt]) -> dict[Trial, list[Attempt]]
 def is_settled(trial: Trial, attempts: Sequence[Attempt]) -> bool:
     """Tell whether a fault needs no further run. `attempts` are its own."""
     effects = {one.effect for one in attempts}
-    if not effects <= {Effect.MISSED, Effect.NOT_INJECTED}:
+    if not effects <= IN_VAIN:
         return True
     return len(attempts) >= (TRIES if Effect.NOT_INJECTED in effects else trial.tries)
 

@@ -10,7 +10,7 @@ from cluster.testing.chaos.evidence.exploration import EXPLORE, ExplorationRecor
 from cluster.testing.chaos.evidence.record import REPORT
 from cluster.testing.check.finding import Finding, Topic, Verdict
 from cluster.testing.explore import wording
-from cluster.testing.explore.attempt import Attempt, Effect
+from cluster.testing.explore.attempt import IN_VAIN, Attempt, Effect
 from cluster.testing.explore.outcomes import SILENCE_MS
 from cluster.testing.explore.plan import Plan, Trial
 from cluster.testing.explore.schedule import attempts_by_trial, is_settled
@@ -165,6 +165,11 @@ class Results:
         for trial, own in done.items():
             if self._lacks(trial, own):
                 yield f"not tried: {self._sentence(trial)}: {own[-1].effect.value}"
+        if any(one.effect is Effect.NO_RACE for one in attempts) and not self.is_replay:
+            races = (one for one in attempts if one.trial and one.trial.name == "race")
+            if all(one.effect is not Effect.STRUCK for one in races):
+                yield "the copies never raced; if they cannot, leave out the fault race"
+                return
         if not left and all(one.effect is not Effect.STRUCK for one in attempts):
             has_requests = any(one.observed and one.observed.block for one in attempts)
             if has_requests or self.is_replay:
@@ -178,6 +183,6 @@ class Results:
         effects = {one.effect for one in attempts}
         if self.is_replay:
             return Effect.STRUCK not in effects
-        if not (effects <= {Effect.MISSED, Effect.NOT_INJECTED} and is_settled(trial, attempts)):
+        if not (effects <= IN_VAIN and is_settled(trial, attempts)):
             return False
         return trial.is_needed or Effect.NOT_INJECTED in effects

@@ -28,6 +28,8 @@ _TICK_S: Final = 0.02
 _RESTART_S: Final = 0.1
 _RESTART_S_MAX: Final = 1.0
 """The pause before a restart doubles with each crash in a row."""
+_DAEMONIZING_S: Final = 3.0
+"""A copy that exits so soon and leaves a process behind has tried to run in the background."""
 _STEADY_S: Final = 10.0
 """An incarnation that has lasted so long ends a row of crashes."""
 
@@ -142,7 +144,14 @@ class Copy(Closing):
         if self._is_terminated.is_set():
             incarnation.ending += " at the end of the run"
         incarnation.has_failed = ending.code != 0
-        incarnation.ended_s = round(self._run.now(), 3)
+        ended_s = round(self._run.now(), 3)
+        is_prompt = ended_s - incarnation.began_s < _DAEMONIZING_S
+        if ending.code == 0 and is_prompt and (names := self._process.killed):
+            incarnation.ending += (
+                f", and left {names[0]} running; keep the service in the foreground"
+            )
+            incarnation.has_failed = True
+        incarnation.ended_s = ended_s
         if not incarnation.has_failed or incarnation.ended_s - incarnation.began_s > _STEADY_S:
             self.crashes = []
         elif not self._is_terminated.is_set():

@@ -16,6 +16,8 @@ from cluster.testing.service.copy_table import CopyTableWriter
 from cluster.testing.service.dead_leases import DeadLeases
 from cluster.testing.service.service import Pace, Service
 
+_LEAD_S: Final = 0.5
+"""A quick copy that starts late still makes its first request so long before the slowest one."""
 _HASTY_GRACE_S: Final = 1.0
 """From SIGTERM until SIGKILL, after an error or Ctrl-C."""
 
@@ -28,6 +30,8 @@ class Outline:
     """The most that ran at once; 0 without a service."""
     idle: list[tuple[float, float]] = field(default_factory=list)
     """The times in which a service ran on, although the test was done with it. Its shutdown follows each."""
+    starts_s: dict[int, float] = field(default_factory=dict)
+    """When each copy first started."""
     shortcuts: list[str] = field(default_factory=list)
     """A sentence for each lease that was made to expire early."""
 
@@ -77,9 +81,11 @@ class ServiceRunner(Closing):
                 opened.callback(self._tell_of_leases, opened.enter_context(leases))
             service = Service(cluster, self._run, self._table, self._pace, leases)
             opened.callback(self._end, service.copies, _HASTY_GRACE_S)
-            for number in free[:copies]:
+            for number in self._in_time(free[:copies]):
+                self._outline.starts_s[number] = self._run.now()
                 self._copies[number] = Copy(number, program, self._run, self._run_dir, self._table)
                 service.copies.append(self._copies[number])
+            service.copies.sort(key=lambda copy: copy.record.number)
             self._outline.copies = max(self._outline.copies, len(self._copies))
             yield service
             if service.reached_s is not None:
@@ -93,9 +99,17 @@ class ServiceRunner(Closing):
         """End the copies that still run."""
         self._end(list(self._copies.values()), _HASTY_GRACE_S)
 
+    def _in_time(self, numbers: Sequence[int]) -> Iterator[int]:
+        """Yield each copy when it is due to start."""
+        startups_s = {number: self._pace.startups_s.get(number, 0.0) for number in numbers}
+        last_call_at = time.monotonic() + max(startups_s.values())
+        for number in sorted(numbers, key=startups_s.__getitem__, reverse=True):
+            time.sleep(max(0.0, last_call_at - _LEAD_S - startups_s[number] - time.monotonic()))
+            yield number
+
     def _end(self, copies: Sequence[Copy], timeout_s: float) -> None:
         """Send SIGTERM to those of the copies that still run, and kill what is left of them after a time."""
-        running = {number: copy for number, copy in self._copies.items() if copy in copies}
+        running = {number: copy for number, copy in sorted(self._copies.items()) if copy in copies}
         if not running:
             return
         self._table.spare(running)

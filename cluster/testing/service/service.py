@@ -3,7 +3,8 @@
 import contextlib
 import math
 import time
-from dataclasses import dataclass
+from collections.abc import Mapping
+from dataclasses import dataclass, field
 from typing import Final
 
 from cluster.common.exits import CommandError, OperationFailedError, UnfitEnvironmentError
@@ -47,6 +48,8 @@ class Pace:
     """It runs on at least for so long, in order to see what it does when it is idle."""
     hastens_leases: bool = False
     """Whether the leases of dead copies expire early."""
+    startups_s: Mapping[int, float] = field(default_factory=dict)
+    """How long each copy takes for its first request. Quick ones start later, so that no client times out in a race."""
     limit_s: float = math.inf
     """For the block of a test that waits for it."""
 

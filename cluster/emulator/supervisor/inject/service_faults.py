@@ -4,7 +4,9 @@ A gateway holds one request or its reply, and names the *copy* of the service th
 signals the processes of that copy. The test that runs the service starts it again (`cluster.testing.service`).
 """
 
+import contextlib
 import math
+import os
 import signal
 import time
 from collections.abc import Callable
@@ -13,13 +15,19 @@ from typing import Final
 
 from cluster.common.files.copies import START_S, TERM_GRACE_S, Entry, ServiceFiles
 from cluster.emulator.faults.table import ACTIONS_BY_NAME
+from cluster.emulator.status.faults import NO_RACE, NO_SERVICE
 from cluster.emulator.supervisor.inject import held_requests
 from cluster.emulator.supervisor.inject.faults import Faults, Running
 from cluster.emulator.supervisor.operations import Operation
-from cluster.external.proxy.client_rules import REBALANCED, REBALANCING, Tally
+from cluster.external.proxy.client_rules import (
+    HELD_ONE_ENDED,
+    OVERTAKEN,
+    REBALANCED,
+    REBALANCING,
+    Tally,
+)
 from node.system.family import Family
 
-_NO_SERVICE: Final = "no service has run yet; only a test starts one, with cluster.service()"
 _HEAD_START_S: Final = 0.1
 """A program that does not wait for its request gets so far ahead of it, before it is killed."""
 _REACTION_S: Final = 0.3
@@ -34,6 +42,8 @@ def crash(faults: Faults, fault: Running) -> Operation[None]:
         return
     if not fault.option("applied"):
         yield from fault.pause(_HEAD_START_S)
+    # Its groups are signalled one by one, and a script must not see its child die.
+    _signal(faults, sender, signal.SIGSTOP)
     _signal(faults, sender, signal.SIGKILL)
     yield from _await_end(faults, fault, sender, TERM_GRACE_S)
 
@@ -42,6 +52,9 @@ def stop(faults: Faults, fault: Running) -> Operation[None]:
     """Run `client stop`: send SIGTERM to the copy whose request is held, and SIGKILL after the grace period."""
     if (sender := (yield from _await_sender(faults, fault))) is None:
         return
+    if _is_running(faults, sender):
+        with contextlib.suppress(ProcessLookupError):
+            os.kill(sender.keeper, signal.SIGTERM)  # it then gives all processes the grace period
     _signal(faults, sender, signal.SIGTERM)
     yield from _await_end(faults, fault, sender, _REACTION_S)
     yield from _release(faults, fault)
@@ -76,8 +89,22 @@ def race(faults: Faults, fault: Running) -> Operation[None]:
     if (sender := (yield from _await_sender(faults, fault))) is None:
         return
     since = len(_marks(faults, fault))
-    yield from _await_rivals(faults, fault, sender)
-    yield from held_requests.let_others_act(faults, fault, since)
+    have_started = yield from _await_rivals(faults, fault, sender)
+    if not (have_started and _rivals(faults, sender)):
+        _annul(fault, "no other copy made a request meanwhile")
+    elif HELD_ONE_ENDED in _marks(faults, fault):
+        _annul(fault, "the client gave up before the other copies had started")
+    else:
+        yield from held_requests.let_others_act(faults, fault, since)
+        if {OVERTAKEN, HELD_ONE_ENDED} <= set(_marks(faults, fault)[since:]):
+            _annul(fault, "the client gave up before its request could follow that of another copy")
+
+
+def _annul(fault: Running, reason: str) -> None:
+    """Take back the strike of a race that has held its request in vain."""
+    fault.tally = None
+    fault.strikes.clear()
+    fault.notes.append(f"{NO_RACE}{reason}")
 
 
 def _await_sender(faults: Faults, fault: Running) -> Operation[Entry | None]:
@@ -85,12 +112,12 @@ def _await_sender(faults: Faults, fault: Running) -> Operation[Entry | None]:
     held, files = Tally.of_held(faults.run_dir, fault.number), ServiceFiles(faults.run_dir)
     assert fault.client_rule is not None
     if fault.client_rule.needs_service:
-        fault.notes.append(_NO_SERVICE)
+        fault.notes.append(NO_SERVICE)
 
     def is_held() -> bool:
         copies = held.marks()
-        if _NO_SERVICE in fault.notes and (copies or files.table()):
-            fault.notes.remove(_NO_SERVICE)
+        if NO_SERVICE in fault.notes and (copies or files.table()):
+            fault.notes.remove(NO_SERVICE)
         return bool(copies)
 
     if fault.option("applied"):
@@ -144,8 +171,8 @@ def _rivals(faults: Faults, copy: Entry) -> set[int]:
     return {entry.incarnation.copy for entry in entries} - {copy.incarnation.copy}
 
 
-def _await_rivals(faults: Faults, fault: Running, copy: Entry) -> Operation[None]:
-    """Wait until each other copy has made a request. One that is still starting would seem to be idle."""
+def _await_rivals(faults: Faults, fault: Running, copy: Entry) -> Operation[bool]:
+    """Wait until each other copy has made a request, and tell whether it has. One that starts would seem to be idle."""
     files = ServiceFiles(faults.run_dir)
 
     def have_called() -> bool:
@@ -153,7 +180,8 @@ def _await_rivals(faults: Faults, fault: Running, copy: Entry) -> Operation[None
             sighting.incarnation.copy for sighting in files.sightings()
         }
 
-    return _wait(fault, have_called, START_S)
+    yield from _wait(fault, have_called, START_S)
+    return have_called()
 
 
 def _expire_sessions(faults: Faults, fault: Running, copy: Entry) -> Operation[None]:

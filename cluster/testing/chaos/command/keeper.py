@@ -57,6 +57,7 @@ class _Keeper:
         self._guard = GroupGuard()  # in case the keeper is killed too
         self._kill_at: float | None = None
         self._grace_s = GRACE_S
+        self._is_ending = False
 
     def serve(self, run_dir: Path) -> None:
         """Follow orders until `RELEASE`. Raises EOFError or OSError if raftdeck has died."""
@@ -65,8 +66,9 @@ class _Keeper:
                 if isinstance(order, Start):
                     cluster_time.follow(run_dir)
                     self._grace_s = order.grace_s
-                    self._channel.send(ending := self._run(order))
-                    self._channel.send(self._end_the_rest(ending))
+                    self._is_ending = False
+                    self._channel.send(self._run(order))
+                    self._channel.send(self._end_the_rest())
                     self._kill_at = None
         finally:
             self._kill()
@@ -98,9 +100,13 @@ class _Keeper:
         pids = self._family.attached() if shared_group else set()
         self._guard.guard(groups, pids)
 
-    def _end_the_rest(self, ending: Ending) -> list[str]:
-        # SIGTERM ends a wrapper script at once, while the program behind it shuts down.
-        linger_s = self._grace_s if ending.code == -signal.SIGTERM else _LINGER_S
+    def note_signal(self, *_: object) -> None:
+        """Take a signal as the news that somebody else ends the command, as `client stop` does."""
+        self._is_ending = True
+
+    def _end_the_rest(self) -> list[str]:
+        # SIGTERM may end a wrapper script at once, while the program behind it shuts down.
+        linger_s = self._grace_s if self._is_ending else _LINGER_S
         self._kill_at = self._kill_at or time.monotonic() + linger_s
         while self._family.attached() and time.monotonic() < self._kill_at:
             self._listen(_TICK_S)
@@ -153,12 +159,13 @@ def _await_cluster(run_dir: str) -> None:
 def main() -> None:
     """Run as the keeper."""
     descriptor, directory, run_dir = sys.argv[1:]
+    keeper = _Keeper(Connection(int(descriptor)))
     for number in ENDING_SIGNALS:
         if signal.getsignal(number) is not signal.SIG_IGN:
-            signal.signal(number, lambda *_: None)  # the command would inherit SIG_IGN
+            signal.signal(number, keeper.note_signal)  # the command would inherit SIG_IGN
     adopt_orphans()
     try:
-        _Keeper(Connection(int(descriptor))).serve(Path(run_dir))
+        keeper.serve(Path(run_dir))
     except EOFError, OSError:
         _await_cluster(run_dir)
         shutil.rmtree(directory, ignore_errors=True)

@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 from cluster.emulator.faults.fault import BYPASSED
 from cluster.emulator.kind.declared import DECLARED
 from cluster.emulator.status.events import Event
-from cluster.emulator.status.faults import FaultTruth, without_duration
+from cluster.emulator.status.faults import NO_RACE, NO_SERVICE, FaultTruth, without_duration
 from cluster.testing.chaos.evidence.attempts import attempts_of
 from cluster.testing.chaos.evidence.coverage import Coverage, coverage_of, with_coverage
 from cluster.testing.chaos.evidence.exploration import EXPLORE
@@ -193,12 +193,20 @@ def _faults_struck(evidence: Evidence) -> Finding:
         longer = "--nemesis-interval" if scenario.nemesis.faults else "its duration"
         advice = f"A fault affects only what the nodes use meanwhile. Raise {longer} or --rate, or choose other nodes."
         if needed and needed[0].action.startswith("client-"):
-            advice = "No client had a matching request, lease, watch or group while the fault was set. Check the names in the fault."
+            advice = _advice_for_client(needed[0])
         if (needed or idle) and (needed or idle)[0].action == DECLARED:
             advice = _advice_for_declared(evidence, (needed or idle)[0])
         reason = f"{reason}; {lines[0]}"
         return Finding(STRUCK, Verdict.UNKNOWN, reason, lines[1:], advice=advice)
     return Finding(STRUCK, Verdict.PASS, reason, lines)
+
+
+def _advice_for_client(fault: FaultTruth) -> str:
+    if NO_SERVICE in fault.proof:
+        return "This fault hits only a service, and no service has run. Start one with cluster.service()."
+    if reason := fault.proof.partition(NO_RACE)[2]:
+        return f"There was no race: {reason}."
+    return "No client had a matching request, lease, watch or group while the fault was set. Check the names in the fault."
 
 
 def _is_action(evidence: Evidence, fault: FaultTruth) -> bool:

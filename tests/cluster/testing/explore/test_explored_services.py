@@ -104,3 +104,28 @@ def test_a_service_that_does_not_work_is_explained(tmp_path, until, service, cod
     done = explore(tmp_path, "--etcd", "-n1", *limit, "--until", until, "--", "sh", "-c", service)
     assert done.returncode == code
     assert re.search(words, done.stderr, re.S)
+
+
+IMPATIENT = """
+import http.client, os, signal, time
+
+def call(path):
+    connection = http.client.HTTPConnection(os.environ["ETCD_ENDPOINTS"], timeout=3)
+    connection.request("POST", f"/v3/kv/{path}", '{"key": "YQ=="}')
+    return connection.getresponse().read()
+
+time.sleep(5 * (int(os.environ["RAFTDECK_COPY"]) - 1))
+if b"kvs" not in call("range"):
+    call("put")
+    print("ran", flush=True)
+signal.pause()
+"""
+
+
+@pytest.mark.long(30)
+def test_copies_race_although_the_second_starts_later_than_the_first_would_wait(tmp_path):
+    options = "--etcd", "-n1", "--copies=2", "--until=true", "--check=test $(wc -l) = 1"
+    done = explore(tmp_path, *options, "--", sys.executable, "-c", IMPATIENT)
+    assert (
+        "fails if copy 1 is overtaken by the other copies just before its first Put" in done.stderr
+    )

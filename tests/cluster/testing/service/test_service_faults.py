@@ -249,6 +249,35 @@ def test_a_crash_without_a_service_hits_nobody_and_says_why(deck):
         assert "header" in call(etcd, "kv/put", key="YQ==")
 
 
+@pytest.mark.long(10)
+def test_a_race_without_a_rival_does_not_count(deck, program):
+    with pytest.raises(VerdictError, match="no race: no other copy"), deck.etcd(1) as etcd:  # noqa: PT012
+        etcd.client.race("all", "Put")
+        with etcd.service(program):
+            pass
+
+
+@pytest.mark.long(10)
+def test_a_program_behind_a_wrapper_that_exits_at_sigterm_has_its_grace_period(
+    etcd, program, notes, tmp_path
+):
+    slow = PROGRAM.replace('    note("term")', '    time.sleep(1.5)\n    note("term")')
+    (tmp_path / "program.py").write_text(slow)
+    etcd.client.stop("all", "Put", applied=True)
+    with etcd.service(["sh", "-c", 'trap "exit 143" TERM; "$@" & wait', *program[3:]]):
+        pass
+    assert notes() == ["1:term", "1:found", "1:term"]
+
+
+@pytest.mark.long(10)
+def test_a_service_that_goes_into_the_background_is_told_so(etcd):
+    with (
+        pytest.raises(OperationFailedError, match="left sleep running"),
+        etcd.service("sleep 600 &"),
+    ):
+        threading.Event().wait(200)
+
+
 @pytest.mark.long(3)
 def test_wrong_arguments_are_refused_at_once(etcd):
     with pytest.raises(UsageError, match="command not found"), etcd.service(["no-such-worker"]):
