@@ -84,7 +84,8 @@ CAMPAIGNS = {
         dashboard/screen/guest_dashboard cluster/kinds/program/host""",
     "programs": """cluster/services/sql/s3 cluster/testing/crash/ cluster/testing/kinds/built_in/shared_cluster cluster/services/etcd/auth/
         cluster/services/etcd/kubernetes cluster/services/etcd/patroni cluster/services/kafka/programs
-        cluster/services/kafka/lost_records cluster/external/tracer/targeted_fault cluster/external/tracer/real_programs repo/mistakes""",
+        cluster/services/kafka/lost_records cluster/external/tracer/targeted_fault cluster/external/tracer/real_programs repo/mistakes
+        cluster/testing/explore/explored_services cluster/testing/service/service_faults""",
     "clients": "cluster/services/clients/same_verdicts cluster/testing/sim/library_stories cluster/testing/sim/wasi repo/run_page",
     "server-scenarios": """cluster/bench/bench_proxy cluster/services/comparison/ cluster/kinds/packets/
         cluster/kinds/server/declared_examples cluster/kinds/server/declared_faults

@@ -92,7 +92,7 @@ def add_up(*, is_fixed):
     try:
         if txn([absent("lock")], put("lock", COPY, lease=lease)):
             fence = [{"key": encoded("lock"), "target": "LEASE", "lease": lease}]
-            state = below("")
+            state = below("jobs/") | below("sum")
             for key in sorted(state.keys() & JOBS)[:1]:
                 total = int(state.get("sum", 0)) + int(state[key])
                 txn(fence if is_fixed else [], put("sum", total), delete(key))
