@@ -57,6 +57,7 @@ def explore_planted(directory, name, design, *options):
 
 
 @pytest.mark.long(100, core=["move"])
+@pytest.mark.timeout(1_900)
 @pytest.mark.parametrize("name", BUGS)
 def test_a_planted_bug_is_found_at_the_services_own_fault(tmp_path, name):
     run = explore_planted(tmp_path, name, "buggy")
